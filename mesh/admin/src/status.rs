@@ -121,8 +121,14 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let mut found = conditions::of_survey(&survey);
     found.extend(held.iter().flat_map(|held| conditions::of_mesh(held.mesh(), &around)));
     found.extend(tenants.read.iter().flat_map(|read| read.findings.iter().cloned()));
-    let writers = remember_writers(env, around.backed_up.keys().copied());
-    found.extend(tenants.read.iter().filter_map(|read| conditions::of_backups(&*read.state, &around, &writers)));
+    let writers =
+        remember_writers(env, nodes.iter().filter(|node| node.backup_reach().is_some()).filter_map(NodeReport::status));
+    found.extend(
+        tenants
+            .read
+            .iter()
+            .filter_map(|read| conditions::of_backups(&*read.state, &around, writers.get(&read.state.id().into())?)),
+    );
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let releases = reports::releases(&nodes, &places, &read, &found);
     let waiting = Waiting::read(env, held, &tenants.read);

@@ -55,7 +55,7 @@ pub use backups::{BackupProgress, of_backups};
 pub use custody::{CommitteeHealth, committees};
 pub use hindrance::Hindrance;
 pub use list::{CONDITIONS, LOST_ROOT};
-pub use lost_roots::is_given_up;
+pub use lost_roots::{is_given_up, is_lost};
 pub use node::{DiskFacts, NodeFacts, is_cut_off};
 pub use node_custody::{NodeCustody, lacks_a_share, missing_shares};
 pub use releases::{Releases, Stops, answer};

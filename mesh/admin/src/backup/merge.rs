@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
+use keymesh_advisor::conditions::is_given_up;
 use keymesh_client::holder::HolderSecret;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::backup::Record;
@@ -30,6 +31,7 @@ use super::{audit_records, cutoff, destinations};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
 use crate::report::merged::{CheckedMerge, MergeReport, SourceReport};
+use crate::report::old_versions::root_of;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
 use crate::text::format::{count, path_text};
@@ -136,8 +138,12 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
 fn unrecoverable_versions(union: &Union, history: &History, now: WallTime) -> Vec<VersionId> {
     let mut lost = Vec::new();
     for tenant in history.documents.iter().filter_map(|folded| folded.document.tenant()) {
+        let given_up = Vec::from_iter(tenant.roots.keys().copied().filter(|root| is_given_up(tenant, root)));
         for key in tenant.keys.values().filter(|key| key.state < KeyState::Destroyed) {
-            let wanted = key.versions.iter().filter(|version| !tenant.has_version_ended(key, version, now));
+            let wanted = key.versions.iter().filter(|version| {
+                !tenant.has_version_ended(key, version, now)
+                    && given_up.iter().all(|root| root_of(tenant, key, version) != Some(*root))
+            });
             let closed =
                 wanted.filter(|version| !tenant.can_recover(key, version, |hash| union.ciphertexts.contains_key(hash)));
             lost.extend(closed.map(|version| version.wrapped.version));

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::conditions::is_lost;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, RotationDue};
 use keymesh_wire::body::{Body, GenerationRef, KeyState, NewVersion, Role, Scope};
@@ -24,6 +25,7 @@ use crate::key;
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::generations::{self, Readiness};
 use crate::report::keys::DueReport;
+use crate::report::old_versions::root_of;
 use crate::report::outcome::Unconfirmed;
 use crate::session::author::with_former;
 use crate::session::change_set::ChangeSet;
@@ -38,6 +40,7 @@ use crate::text::format::{abridged, count};
 use crate::text::names::{Names, key_path, keyring_path};
 use crate::text::time::moment;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// Number of keys that get a new version in one submission.
 const BATCH_SIZE: usize = 64;
@@ -245,6 +248,11 @@ pub fn rotate(
         for (keyring, generation, id) in batch {
             let Some(material) = length_of(&id).map(Material::Generated) else { unreachable!("its length is known") };
             let tenant = changes.held.tenant();
+            let root = tenant.keys.get(&id).and_then(|key| root_of(tenant, key, key.newest()?));
+            if root.is_some_and(|root| is_lost(tenant, &root)) {
+                let what = "some previous versions are under a lost root, and never open; `keymesh key show` lists the earlier ones";
+                env.warn(WarningKind::LossOfKeys, what);
+            }
             let previous = tenant.keys.get(&id).and_then(|key| key.newest()).map(|old| old.wrapped.version);
             let path = key_path(tenant, &id);
             let version = key::wrap(env, &mut changes, (keyring, generation), id, &material)?;

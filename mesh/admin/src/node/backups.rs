@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_entries::status::BackupSettings;
+use keymesh_wire::api::Status;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::{DocumentId, NodeId};
 use keymesh_wire::printable::shell_word;
@@ -20,13 +21,22 @@ const MAX_NOTE_BYTES: usize = 4 * 1024 * 1024;
 /// The maximum length of one node's options.
 const MAX_OPTIONS_BYTES: usize = 8 * 1024;
 
+/// The nodes that back up each document, or once did.
+type Writers = BTreeMap<DocumentId, BTreeSet<NodeId>>;
+
 /// Notes nodes that back up, and returns them with all earlier ones. No statement records that a tenant had continuous backups.
-pub(crate) fn remember_writers(env: &Env, present: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
-    let Ok(path) = env.context_path().map(|context| context.with_extension(NOTE)) else { return present.collect() };
-    let mut writers: BTreeSet<NodeId> = read(&path, MAX_NOTE_BYTES, "a note").unwrap_or_default();
-    let known = writers.len();
-    writers.extend(present);
-    if writers.len() > known {
+pub(crate) fn remember_writers<'s>(env: &Env, present: impl Iterator<Item = &'s Status>) -> Writers {
+    let path = env.context_path().ok().map(|context| context.with_extension(NOTE));
+    let mut writers: Writers =
+        path.as_ref().and_then(|path| read(path, MAX_NOTE_BYTES, "a note").ok()).unwrap_or_default();
+    let mut has_news = false;
+    for status in present {
+        status
+            .documents
+            .iter()
+            .for_each(|held| has_news |= writers.entry(held.document).or_default().insert(status.node));
+    }
+    if let Some(path) = path.filter(|_| has_news) {
         // A context may be read-only.
         let _ = write(&path, &writers, true);
     }
@@ -60,7 +70,7 @@ pub(super) fn warn_of_missing(env: &Env, doors: &[Door], cards: &[NodeCard]) -> 
     let answers = answers.filter_map(|(door, answer)| Some((door, answer.ok()?.0)));
     let (without, with): (Vec<_>, Vec<_>) = answers.partition(|(_, shown)| shown.continuous_backups.is_empty());
     let Some((example, _)) = with.first() else { return Ok(()) };
-    remember_writers(env, with.iter().map(|(_, shown)| shown.status.node));
+    remember_writers(env, with.iter().map(|(_, shown)| &shown.status));
     for card in cards.iter().filter(|card| without.iter().any(|(_, shown)| shown.status.node == card.node)) {
         let (name, other) = (&card.name, &example.name);
         let used =

@@ -623,7 +623,10 @@ fn by_state(
                     tenant.replaced_root_of(key, version).is_some_and(|old| old.id != *root && is_open(old))
                 })
             });
-            let why = format!("too few custodians of root {root}, which guards this key, can open it");
+            let why = match keymesh_advisor::conditions::is_lost(tenant, root) {
+                true => format!("root {root}, which guards this key, is lost"),
+                false => format!("too few custodians of root {root}, which guards this key, can open it"),
+            };
             match has_older {
                 true => Answer::new("depends", format!("{why}; only versions under an earlier root open"), next),
                 false => Answer::new("unserved", why, next),

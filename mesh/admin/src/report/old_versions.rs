@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::conditions::is_lost;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Key;
+use keymesh_mesh::state::tenant::KeyVersion;
 use keymesh_wire::body::KeyState;
 use keymesh_wire::ids::{KeyringId, RootId};
 use serde::Serialize;
@@ -52,9 +54,30 @@ pub fn old_versions(tenant: &TenantState, root: &RootId) -> Vec<OldVersions> {
 
 /// Describes what is lost if the older versions under a root end.
 pub fn losses(tenant: &TenantState, root: &RootId) -> Vec<String> {
+    if is_lost(tenant, root) {
+        return lost_versions(tenant, root);
+    }
     let lost = old_versions(tenant, root);
     let title = (!lost.is_empty()).then(|| "A day later, this data can never be opened again:".to_owned());
     title.into_iter().chain(lost.iter().map(|lost| format!("  {}", lost.describe()))).collect()
+}
+
+/// Returns the root with which nodes open a version.
+pub(crate) fn root_of(tenant: &TenantState, key: &Key, version: &KeyVersion) -> Option<RootId> {
+    tenant.keyrings.get(&key.keyring)?.root_of(&tenant.to_lease(&version.wrapped.sealed_to(key.keyring)))
+}
+
+/// Names the versions that only a lost root protected, in keyrings of both classes.
+fn lost_versions(tenant: &TenantState, root: &RootId) -> Vec<String> {
+    let mut lost = tenant.keys.iter().filter(|(_, key)| key.state < KeyState::Destroyed).flat_map(|(id, key)| {
+        let versions = key.versions.iter().filter(move |version| root_of(tenant, key, version) == Some(*root));
+        versions
+            .map(move |version| format!("  {} {}", crate::text::names::key_path(tenant, id), version.wrapped.version))
+    });
+    let (named, more) = (Vec::from_iter(lost.by_ref().take(MAX_NAMED)), lost.count());
+    let title =
+        (!named.is_empty()).then(|| "These versions are lost; data with other versions is not affected:".to_owned());
+    title.into_iter().chain(named).chain((more > 0).then(|| format!("  and {more} more"))).collect()
 }
 
 impl OldVersions {

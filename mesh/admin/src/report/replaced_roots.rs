@@ -238,7 +238,6 @@ impl ReplacedRoot {
         }
         if self.lost_root.is_some() {
             // No custodian keeps or erases it.
-            steps.extend(self.older_versions_of.iter().map(|keys| format!("lost: {}", keys.describe())));
             return steps;
         }
         if self.quorum_keys_to_rotate > 0 {
@@ -326,6 +325,7 @@ impl ReplacedRoot {
     pub fn lines(&self) -> Vec<String> {
         let state = match self.progress {
             Progress::WaitsForRoot => "will be replaced by",
+            _ if self.lost_root == Some(self.root) => "is lost and was replaced by",
             Progress::Moving => "is being replaced by",
             Progress::Moved | Progress::Erasing => "is replaced by",
             Progress::Erased => "is erased and was replaced by",

@@ -266,7 +266,9 @@ impl Render for RootStatus {
 
 impl RootReport {
     fn state(&self) -> String {
-        let usual = self.decisions.state(self.live, "being created");
+        // No one erases a lost root.
+        let retired = self.decisions.retired && self.problem != Some(RootState::Lost);
+        let usual = RootDecisions { retired, ..self.decisions }.state(self.live, "being created");
         let problem = match self.problem {
             Some(RootState::Lost) => "LOST with its custodians, because it has no recovery holders with shares",
             Some(RootState::Recoverable) => "CLOSED until its recovery holders recover it",

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use keymesh_advisor::conditions::is_lost;
 use keymesh_advisor::planner::LayoutChange;
 use keymesh_mesh::state::tenant::{Root, ServedTerm};
 use keymesh_mesh::state::{Document, TenantState};
@@ -244,7 +245,7 @@ pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan,
         losses = old_versions::losses(tenant, &old);
         let lacks_holders =
             known.and_then(|root| root.replaced_by).is_some_and(|new| tenant.unrecoverable_roots().contains_key(&new));
-        if lacks_holders && tenant.required_backup.is_some() && !losses.is_empty() {
+        if lacks_holders && tenant.required_backup.is_some() && !losses.is_empty() && !is_lost(tenant, &old) {
             let what = "volumes cannot change to new versions before the new root has recovery holders, so they still need the \
                         old ones; name holders, and rotate the volumes first";
             env.warn(WarningKind::LossOfKeys, what);

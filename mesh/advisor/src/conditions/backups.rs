@@ -75,17 +75,13 @@ pub(super) fn unmet_requirements(facts: &NodeFacts) -> Option<String> {
 }
 
 /// Returns the condition under which a committee's backups would end with the replacement of its other custodians. `around` has to
-/// know the backups of all nodes that answer, so a node cannot check this. `writers` are the nodes that back up, or once did.
+/// know the backups of all nodes that answer, so a node cannot check this. `writers` back up the tenant, or once did.
 pub fn of_backups(tenant: &PartialState, around: &Surroundings, writers: &BTreeSet<NodeId>) -> Option<Finding> {
-    // The committees of a new root succeed those with the same numbers.
-    let had_backups = |number: usize| {
-        let committees = tenant.roots().values().filter_map(|root| root.committees.get(number));
-        let specs = committees.flat_map(|committee| committee.specs.iter().chain([&committee.spec]));
-        specs.flat_map(|spec| &spec.members).any(|node| writers.contains(node))
-    };
-    let committees = tenant.live_roots().flat_map(|root| root.committees.iter().enumerate());
-    let members =
-        committees.filter(|(number, _)| had_backups(*number)).flat_map(|(_, committee)| &committee.spec.members);
+    let committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec.members);
+    let has_writer = |members: &Vec<NodeId>| members.iter().any(|node| writers.contains(node));
+    // An overview does not say in which committee a former node was.
+    let have_all_left = !writers.is_empty() && writers.iter().all(|node| !tenant.nodes().contains_key(node));
+    let members = committees.filter(|members| have_all_left || has_writer(members)).flatten();
     // Only nodes that answered directly have a known level. The backups of the others are unknown.
     let lacking = members.filter(|node| around.levels.contains_key(*node) && !around.backed_up.contains_key(*node));
     let names: BTreeSet<String> = lacking.map(|node| around.name(node)).collect();

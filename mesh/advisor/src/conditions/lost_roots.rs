@@ -9,7 +9,8 @@ use keymesh_wire::ids::RootId;
 use super::Surroundings;
 use super::tenant::some_of;
 
-pub(super) fn is_lost(tenant: &TenantState, root: &RootId) -> bool {
+#[doc(hidden)]
+pub fn is_lost(tenant: &TenantState, root: &RootId) -> bool {
     tenant.roots.get(root).is_some_and(|root| tenant.root_state(root, |_| false) == RootState::Lost)
 }
 

@@ -164,7 +164,7 @@ fn custodians_lack_backups_even_after_the_last_one_with_a_backup_has_left() {
     tenant.roots.insert(root.id, root);
     let around = Surroundings { levels: [(who("n2"), LEVEL)].into(), ..reaching(&NODES, NOW) };
     let lacking = |writer| of_backups(&tenant, &around, &[who(writer)].into()).map(|found| found.details);
-    assert_eq!([lacking("n1"), lacking("x1")], [Some("n2".to_owned()), None]);
+    assert_eq!(["n3", "former", "n1"].map(lacking), [Some("n2".to_owned()), Some("n2".to_owned()), None]);
 }
 
 #[test]

@@ -94,7 +94,15 @@ impl<'n> Service<'n> {
         let found = if has_terms { self.conditions(part)? } else { Vec::new() };
         let hardware = found.iter().find(|finding| finding.condition.code == NO_HARDWARE_TERM);
         let lacking = without_ciphertexts(env, part, &needs)?;
-        Ok(self.evaluate(part.tenant(), &needs, &lacking, hardware))
+        let (tenant, outage) = (part.tenant(), self.evaluate(part.tenant(), &needs, &lacking, hardware));
+        let committees = tenant.roots().get(&needs.root).into_iter().flat_map(|root| &root.committees);
+        // Only the document shows whether the custodians that have left are lost.
+        if outage.is_some()
+            && committees.flat_map(|one| &one.spec.members).any(|node| !tenant.nodes().contains_key(node))
+        {
+            excerpts::whole(tenant)?;
+        }
+        Ok(outage)
     }
 
     /// `lacking` are the nodes without the ciphertexts, and `hardware` is the finding about the root's hardware terms.
