@@ -64,7 +64,12 @@ pub fn distrust(env: &Env, which: &str) -> Result<Plan, AdminError> {
     ensure_only_restricts(changes.held.tenant(), &fingerprint)?;
     let tenant = changes.held.tenant();
     let fleets = tenant.evidence_roots.get(&fingerprint).and_then(|file| fleet::after_distrust(tenant, file));
-    changes.add(env, &Body::DistrustEvidence(fingerprint))?;
+    // A waiting rotation of an issuer can contain the same keys.
+    let issuer = tenant.issuers().find(|(hash, _)| *hash == fingerprint);
+    let others = issuer.map(|(_, issuer)| crate::issuer::all_definitions(&changes.held.document, &issuer.name));
+    for gone in [fingerprint].into_iter().chain(others.into_iter().flatten().filter(|other| *other != fingerprint)) {
+        changes.add(env, &Body::DistrustEvidence(gone))?;
+    }
     let report = Distrusted { sha256: hex(&fingerprint) };
     Ok(Draft::of(env, changes).send(NodeSelection::All, |_, sent| {
         sent.outcome(format!("{} is no longer trusted", report.sha256)).notes(fleets).facts(report)

@@ -114,7 +114,7 @@ pub fn distrust(env: &Env, name: &str) -> Result<Plan, AdminError> {
 }
 
 /// Returns the fingerprints of all issuers with this name, even replaced ones. A restored backup may still trust one of those.
-fn all_definitions(document: &Document, name: &str) -> BTreeSet<BlobHash> {
+pub(crate) fn all_definitions(document: &Document, name: &str) -> BTreeSet<BlobHash> {
     let graph = document.graph();
     let valid = graph
         .frame()

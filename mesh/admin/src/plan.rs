@@ -51,6 +51,9 @@ pub struct Consequences {
     /// The failures that a root survives before and after, if its custodians change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tolerance: Option<ToleranceChange>,
+    /// The lines of [`Plan::impact`], if they are known without a query.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub impact: Vec<String>,
 }
 
 /// One change of a plan.
@@ -156,7 +159,8 @@ impl<S: 'static> Draft<S> {
     }
 
     /// Like [`Draft::impact`], for lines that are known already.
-    pub fn warn(self, lines: Vec<String>) -> Self {
+    pub fn warn(mut self, lines: Vec<String>) -> Self {
+        self.consequences.impact.clone_from(&lines);
         self.impact(move |_, _| lines.clone())
     }
 

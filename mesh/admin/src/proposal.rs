@@ -1,13 +1,16 @@
 //! Describes pending proposals, from a whole document or from excerpts.
 
 mod endorse;
+#[cfg(test)]
+mod rival_tests;
 mod withdraw;
 
 use std::collections::BTreeMap;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::outdated::{Outdated, is_overtaken};
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
-use keymesh_advisor::proposal::{Details, Line, Mark, details, details_in_overview};
+use keymesh_advisor::proposal::{Details, GatheredDetails, Line, Mark, details_in_overview};
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -15,9 +18,10 @@ use keymesh_wire::body::{Body, Scope};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
+use serde_json::{Map, Value, json};
 
-pub(crate) use self::endorse::targets;
 pub use self::endorse::{EndorsementReport, endorse, endorse_described, endorse_listed};
+pub(crate) use self::endorse::{refusal, targets};
 pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published;
@@ -31,16 +35,19 @@ use crate::session::env::Env;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Place;
+use crate::text::format::{count, to_json};
 use crate::text::names::{Names, key_path, scope_path};
 
 /// Describes a proposal in a whole document.
 pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingProposal {
     let (document, names, id) = (place.document(), &place.names, &pending.statement);
     let (what, body) = (describe(document, id, names), document.graph().get(id).and_then(CheckedStatement::body));
+    let is_refused = Outdated::of(document, id).is_some_and(|outdated| outdated != Outdated::Overtaken);
+    let mark = if is_refused { " (OUTDATED)" } else { "" };
     let content = Content {
         document: document.id(),
         place: name_of(document),
-        words: body.map_or_else(|| what.clone(), |body| words(body, document.tenant(), Some(document), names)),
+        words: body.map_or_else(|| what.clone(), |body| words(body, document.tenant(), Some(document), names)) + mark,
         what,
         irreversible: body.and_then(permanent_effect),
         time: document.graph().get(id).map(CheckedStatement::time),
@@ -51,7 +58,8 @@ pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingPr
 
 fn details_in_document(document: &Document, id: &StatementId, mesh: &MeshState, names: &Names) -> Details {
     let body = document.graph().get(id).and_then(CheckedStatement::body);
-    let details = with_sources_of_steps(with_source(details(document, id, Some(mesh), names), body), document, id);
+    let details =
+        with_source(with_sources_of_steps(GatheredDetails::of(document, id, Some(mesh), names), document, id), body);
     with_warning(details, body.zip(document.tenant()).and_then(|(body, tenant)| warning(body, tenant)))
 }
 
@@ -139,14 +147,6 @@ fn bypassed(body: &Body, tenant: &PartialState) -> Option<String> {
         .then(|| owners::paths(tenant, &written))
 }
 
-/// Returns true for a reshare whose epoch has passed without giving the root its committee.
-fn is_overtaken(body: &Body, tenant: &PartialState) -> bool {
-    let Body::ReshareRoot(new) = body else { return false };
-    let root = tenant.roots().get(&new.sharing.root);
-    let present = root.and_then(|root| root.committees.get(usize::from(new.sharing.committee)));
-    present.is_some_and(|present| present.epoch >= new.sharing.epoch && present.spec != new.spec)
-}
-
 /// Returns a consequence of a proposal that an endorser could overlook.
 fn warning(body: &Body, tenant: &PartialState) -> Option<String> {
     match body {
@@ -198,18 +198,53 @@ fn with_source(mut details: Details, body: Option<&Body>) -> Details {
     details
 }
 
-/// Adds how many of the certificates in a change the reader's own program contains.
-fn with_sources_of_steps(mut details: Details, document: &Document, id: &StatementId) -> Details {
-    let is_built_in = |step: &&CheckedStatement| matches!(step.body(), Some(Body::TrustEvidence(root)) if published::source_of(root.kind, &root.certificate).is_some());
-    let steps = document.steps_of(id).into_iter().zip(1_usize..);
-    let built_in: Vec<usize> = steps.filter(|(step, _)| is_built_in(step)).map(|(_, number)| number).collect();
-    if !built_in.is_empty() {
-        let numbers: Vec<String> = built_in.iter().map(ToString::to_string).collect();
-        let text = format!("steps whose certificates are built into your program: {}", numbers.join(", "));
-        details.lines.0.insert(0, Line { text, mark: None });
-        details.json.insert("built_in_steps".to_owned(), built_in.into());
+/// Folds the certificates of a change that the reader's own program contains into one line, and points to others of their kind.
+fn with_sources_of_steps(mut gathered: GatheredDetails, document: &Document, id: &StatementId) -> Details {
+    let roots = document.steps_of(id).into_iter().zip(1_usize..).filter_map(|(step, number)| match step.body()? {
+        Body::TrustEvidence(root) => Some((number, root)),
+        _ => None,
+    });
+    let (built_in, mut others): (Vec<_>, Vec<_>) =
+        roots.partition(|(_, root)| published::source_of(root.kind, &root.certificate).is_some());
+    others.retain(|(_, other)| built_in.iter().any(|(_, root)| root.kind == other.kind));
+    let mut omitted: BTreeMap<_, usize> = BTreeMap::new();
+    for (_, root) in built_in.iter().filter(|(number, _)| gathered.omit_step(*number)) {
+        *omitted.entry(root.kind).or_default() += 1;
+    }
+    let warnings = others.iter().map(|(number, _)| Line {
+        text: format!("WARNING: the file in step {number} is not built into your program; check its fingerprint, whatever its subject says"),
+        mark: Some(Mark::Warning),
+    });
+    let folded = omitted.into_iter().map(|(kind, steps)| Line {
+        text: format!(
+            "in {}: trust the certificates for {kind} evidence that are built into your program",
+            count(steps, "step")
+        ),
+        mark: None,
+    });
+    let mut details = gathered.finish();
+    details.lines.0.splice(..0, warnings.chain(folded));
+    for (key, steps) in [("built_in_steps", built_in), ("foreign_steps", others)] {
+        if !steps.is_empty() {
+            details.json.insert(key.to_owned(), steps.iter().map(|(number, _)| *number).collect());
+        }
     }
     details
+}
+
+/// Returns the entries of `keymesh pending --json` for the steps of a change. They have the form of single proposals, which
+/// scripts for 0.3.0 look for.
+#[doc(hidden)]
+pub fn step_entries(document: &Document, change: &PendingProposal) -> Vec<Value> {
+    let described = change.details.get("steps").and_then(Value::as_array).into_iter().flatten();
+    let shared = to_json(&PendingProposal { details: Map::new(), ..change.clone() });
+    let entry = |(step, described): (&CheckedStatement, &Value)| {
+        let mut entry = shared.clone();
+        (entry["statement"], entry["step_of"]) = (json!(step.id()), json!(change.statement));
+        ["kind", "what", "details"].into_iter().for_each(|key| entry[key] = described[key].clone());
+        entry
+    };
+    document.steps_of(&change.statement).into_iter().zip(described).map(entry).collect()
 }
 
 /// The changes that a proposal would make.

@@ -12,6 +12,7 @@ mod draft;
 mod export;
 mod format;
 mod operation;
+mod origins;
 mod proposals;
 mod read;
 mod report;

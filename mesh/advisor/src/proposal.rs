@@ -8,6 +8,8 @@ mod change;
 mod facts;
 mod fleets;
 mod lines;
+#[doc(hidden)]
+pub mod outdated;
 mod policy;
 mod roots;
 pub mod summary;
@@ -32,6 +34,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 pub use self::lines::{Line, Lines, Mark};
+use self::outdated::Outdated;
 pub use self::policy::PolicyOrder;
 use crate::effects::Preview;
 use crate::names::Names;
@@ -53,7 +56,9 @@ pub struct Details {
     policies: Vec<(String, String)>,
     /// The steps of a change that are not formatted yet, each with its kind and its summary.
     steps: Vec<(&'static str, String, Details)>,
-    /// The states of a change that are not compared yet, and the time for the comparison.
+    /// The numbers of the steps that the text leaves out.
+    omitted_steps: BTreeSet<usize>,
+    /// The states of a proposal that are not compared yet, and the time for the comparison.
     preview: Option<(Preview, WallTime)>,
 }
 
@@ -68,16 +73,36 @@ pub struct GatheredDetails(Details);
 impl GatheredDetails {
     /// Reads everything that a proposal would change. `mesh` provides the nodes' own facts.
     pub fn of(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
-        let mut details = Details::default();
+        let (mut details, outdated) = (Details::default(), Outdated::of(document, id));
+        if let Some(outdated) = outdated {
+            details.warning("outdated", outdated, format!("no command endorses this. It {outdated}"));
+        }
         match (document.graph().get(id).and_then(CheckedStatement::body), document.mesh(), document.tenant()) {
             (Some(body), Some(mesh), _) => details.of_mesh(body, mesh, names),
             (Some(body), _, Some(tenant)) => {
                 let past = Past { document: Some(document), order: &PolicyOrder::of(document, id) };
                 details.of_tenant(past, id, body, tenant, mesh, names);
+                let steps = document.steps_of(id).into_iter().filter_map(CheckedStatement::body);
+                let single = Some(body).filter(|body| needs_effects(body, tenant) && !document.is_in_effect(id));
+                let decisions: Vec<Body> = steps.chain(single).cloned().collect();
+                // A preview signs the decisions again, so it would beat what an outdated proposal loses to.
+                if outdated.is_none() && !decisions.is_empty() {
+                    // The time of the last block is the same for all approvers.
+                    details.preview = Preview::of(document, decisions).map(|preview| (preview, tenant.last_block));
+                }
             }
             _ => {}
         }
         Self(details)
+    }
+
+    /// Leaves a step out of the text, unless it has a warning or undoes a revocation. Returns true if it does. Steps count from 1.
+    #[doc(hidden)]
+    pub fn omit_step(&mut self, number: usize) -> bool {
+        let step = number.checked_sub(1).and_then(|place| self.0.steps.get(place));
+        step.is_some_and(|(.., step)| {
+            ["warning", "undoes_revocation_by"].iter().all(|key| !step.json.contains_key(*key))
+        }) && self.0.omitted_steps.insert(number)
     }
 
     /// Compares the policies and states, and returns all details.
@@ -91,6 +116,19 @@ impl GatheredDetails {
 /// Returns everything that a proposal would change. `mesh` provides the nodes' own facts.
 pub fn details(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Details {
     GatheredDetails::of(document, id, mesh, names).finish()
+}
+
+/// Returns true if a single proposal can lock machines out. Effects need the whole document, so further permits get none.
+fn needs_effects(body: &Body, tenant: &TenantState) -> bool {
+    match body {
+        Body::SetPolicy(new) => {
+            let mut in_force = tenant.policies.get(&new.scope).into_iter().flatten().filter(|head| !head.waits);
+            let added = new.text.strip_prefix(in_force.next().map_or("", |head| head.text.trim_end()));
+            in_force.next().is_some() || added.is_none_or(|added| added.contains("forbid"))
+        }
+        Body::SetFleet(new) => tenant.fleets.contains_key(&new.name),
+        _ => false,
+    }
 }
 
 /// Returns the effect of a change that nothing undoes, or that takes data away.
@@ -156,14 +194,14 @@ pub fn follows_from_overview(body: &Body) -> bool {
 }
 
 /// Like [`details`], without the tenant's document. Returns `None` unless the proposal [follows from the
-/// overview](follows_from_overview).
+/// overview](follows_from_overview), and for a policy that can lock machines out.
 pub fn details_in_overview(
     (proposal, order): (&CheckedStatement, &PolicyOrder),
     tenant: &TenantState,
     mesh: &MeshState,
     names: &Names,
 ) -> Option<Details> {
-    let body = proposal.body().filter(|body| follows_from_overview(body))?;
+    let body = proposal.body().filter(|body| follows_from_overview(body) && !needs_effects(body, tenant))?;
     let mut details = Details::default();
     details.of_tenant(Past { document: None, order }, &proposal.id(), body, tenant, Some(mesh), names);
     Some(GatheredDetails(details).finish())

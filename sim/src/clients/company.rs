@@ -328,7 +328,10 @@ impl Company {
 pub(super) fn approve_all(env: &mut Env) -> Result<(), AdminError> {
     for change in Inbox::read(env)?.changes() {
         let listed: Vec<_> = change.proposals().iter().map(|proposal| &proposal.pending).collect();
-        proposal::endorse_listed(env, &listed)?.apply(env)?;
+        match proposal::endorse_listed(env, &listed) {
+            Err(error) if error.kind == keymesh_admin::ErrorKind::Overtaken => {}
+            plan => drop(plan?.apply(env)?),
+        }
     }
     Ok(())
 }

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use keymesh_advisor::fleets::{Obstacle, PRICE_OF_INHERITANCE, root_kind, rule_in_words, who_can_enrol};
+use keymesh_advisor::proposal::outdated::{Outdated, is_outdated};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Inheritance, Issuer, NewFleet, Transfer};
@@ -21,7 +22,6 @@ use crate::report::fleets::DefinitionReport;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::equal_proposal::is_outdated;
 use crate::session::final_rights::{ensure_final_rights, needs_upgrade, settled_document};
 use crate::session::names;
 use crate::session::partial_tenant::excerpts::Undecided;
@@ -112,9 +112,11 @@ impl Checked {
             return Err(needs_upgrade(part.tenant()));
         }
         let (in_force, mut undecided) = (InForce::of(excerpts::whole(part.tenant())?, &name), part.undecided()?);
-        undecided
-            .proposals
-            .retain(|one| part.whole_document().is_none_or(|document| !is_outdated(document, &one.statement)));
+        undecided.proposals.retain(|one| {
+            part.whole_document().is_none_or(|document| {
+                !is_outdated(document, &one.statement) && Outdated::of(document, &one.statement.id()).is_none()
+            })
+        });
         let mut changes = ChangeSet::on_part(env, part)?;
         let (keyring, created) = keyring(env, &mut changes, &in_force, options)?;
         let tenant = excerpts::whole(changes.held.confirmed_tenant(env)?)?;

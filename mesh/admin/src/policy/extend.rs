@@ -1,10 +1,12 @@
 //! Adds permits to a policy, without losing or reviving the permits of parallel commands.
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::outdated::Outdated;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, NewPolicy, Scope};
 
+use crate::change::comparable;
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::permits::{self, has_line};
 use crate::session::change_set::BaseState;
@@ -42,7 +44,7 @@ pub fn with_permits(part: &mut PartialTenant, scope: Scope, lines: &[String]) ->
         ))
     })?;
     let new = NewPolicy { scope, text };
-    undecided.map_or(Ok(()), |undecided| ensure_unrivalled(tenant, &undecided, &new)).map(|()| new)
+    undecided.map_or(Ok(()), |undecided| ensure_unrivalled(part, &undecided, &new)).map(|()| new)
 }
 
 fn append(text: &mut String, line: &str) {
@@ -72,12 +74,18 @@ fn merged(document: &Document, tenant: &PartialState, scope: Scope) -> String {
 }
 
 /// Returns an error if a policy would replace a proposed text that it does not contain.
-fn ensure_unrivalled(tenant: &PartialState, undecided: &Undecided, new: &NewPolicy) -> Result<(), AdminError> {
-    let Some((proposal, _)) =
-        undecided.policies().find(|(_, other)| other.scope == new.scope && other.text != new.text)
-    else {
-        return Ok(());
-    };
+fn ensure_unrivalled(part: &PartialTenant, undecided: &Undecided, new: &NewPolicy) -> Result<(), AdminError> {
+    let (tenant, document) = (part.tenant(), part.whole_document());
+    if document.is_none() && undecided.proposals.iter().any(|one| one.pending.is_change()) {
+        return Err(excerpts::insufficient());
+    }
+    let differs = |body: &Body| matches!(body, Body::SetPolicy(other) if other.scope == new.scope && comparable(&other.text) != comparable(&new.text));
+    let rival = undecided.proposals.iter().find(|one| {
+        let steps = document.into_iter().flat_map(|document| document.steps_of(&one.pending.statement));
+        steps.chain([&one.statement]).filter_map(|decision| decision.body()).any(differs)
+            && document.is_none_or(|document| Outdated::of(document, &one.pending.statement).is_none())
+    });
+    let Some(proposal) = rival else { return Ok(()) };
     let (path, id) = (scope_path(tenant, &new.scope), short(&proposal.pending.statement));
     if proposal.pending.persons.len() >= proposal.pending.required {
         let what = format!("another policy for {path} waits until enough nodes confirm it");

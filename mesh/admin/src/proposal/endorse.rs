@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::proposal::outdated::{Outdated, is_outdated, is_overtaken};
 use keymesh_advisor::proposal::summary::describe;
 use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::Document;
@@ -15,7 +16,7 @@ use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::{details_in_document, in_part, is_overtaken, not_pending};
+use super::{details_in_document, in_part, not_pending};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::policy::owners;
@@ -26,7 +27,6 @@ use crate::session::change_set::{BaseState, ChangeSet, SubmitReport, name_of, st
 use crate::session::connect::NodeSelection;
 use crate::session::denial_journal::replay;
 use crate::session::env::Env;
-use crate::session::equal_proposal::is_outdated;
 use crate::session::names::{self, is_called, principal_names};
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Places;
@@ -42,7 +42,7 @@ use crate::{admins, disk, impact};
 type Endorsed = (StatementId, Map<String, Value>);
 
 /// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses those whose
-/// authors could not make them any more, except those of the person `by`.
+/// authors could not make them any more, except those of the person `by`. Leaves out outdated ones, and fails if all are.
 pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<EndorsementReport>, AdminError> {
     endorse_in_documents(env, texts, by, &[])
 }
@@ -55,7 +55,7 @@ fn endorse_in_documents(
 ) -> Result<Plan<EndorsementReport>, AdminError> {
     let me = env.signer()?.principal();
     let places = Places::read(env)?;
-    let targets = targets(&places, texts)?;
+    let targets = targets(&places, &without_covered_steps(&places, texts, &me))?;
     let (mesh, mut acts) = (places.mesh().clone(), Vec::new());
     for place in places.read {
         let chosen = place.pending().iter().filter(|pending| targets.contains(&pending.statement));
@@ -65,7 +65,9 @@ fn endorse_in_documents(
         let weak = trust_bases(&place.held.document).into_iter();
         let weak = weak.filter(|weak| weak.can_gain() && !weak.present.contains(&me)).map(|weak| weak.statement);
         let all = waiting.map(|pending| pending.statement).chain(weak);
-        let mine: Vec<StatementId> = all.filter(|id| targets.contains(id)).collect();
+        let mut mine: Vec<StatementId> = all.filter(|id| targets.contains(id)).collect();
+        // A correction comes after what it corrects.
+        mine.sort_by_key(|id| place.held.document.graph().index(id));
         if mine.is_empty() {
             continue;
         }
@@ -80,14 +82,19 @@ fn endorse_in_documents(
         let mine: Vec<Endorsed> = mine.iter().map(show).collect();
         acts.push((ChangeSet::on(place.held, place.doors, env.signer()?), mine));
     }
-    let (mut losses, mut notes) = (Vec::new(), Vec::new());
+    let (mut losses, mut notes, mut refusals) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (changes, mine) in &mut acts {
         let (releases, ids) = (impact::Releases::new(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));
-        for (target, _) in mine {
+        for (target, _) in mine.iter() {
+            // The earlier endorsements of this command count, too.
+            if let Some((proposal, outdated)) =
+                changes.held.find(target).zip(Outdated::of(&changes.held.document, target))
+            {
+                refusals.insert(*target, refusal(proposal, outdated));
+                continue;
+            }
             ensure_endorsable(env, &changes.held.document, target)?;
-            ensure_not_overridden(&changes.held.document, target)?;
-            ensure_not_overtaken(&changes.held.document, target)?;
             ensure_not_abandoned(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
@@ -102,10 +109,19 @@ fn endorse_in_documents(
             );
             changes.add(env, &Body::Endorse(*target))?;
         }
+        mine.retain(|(id, _)| !refusals.contains_key(id));
     }
+    acts.retain(|(_, mine)| !mine.is_empty());
+    if acts.is_empty()
+        && let Some((_, first)) = refusals.pop_first()
+    {
+        return Err(refusals.values().fold(first, AdminError::hint));
+    }
+    notes.extend(refusals.values().map(|error| format!("WARNING: {error}")));
+    let refused = refusals.into_keys().collect();
     let planned: Vec<PlannedChange> = acts.iter().flat_map(|(changes, _)| PlannedChange::all(env, changes)).collect();
     Ok(Draft::with(acts).changes(planned).warn([losses, notes.clone()].concat()).then(|env, acts| {
-        let mut report = EndorsementReport { places: Vec::new(), notes };
+        let mut report = EndorsementReport { places: Vec::new(), notes, refused };
         for (changes, mine) in acts {
             // The first nodes of a new mesh learn of each other only from this command.
             let is_mesh = changes.held.document.mesh().is_some();
@@ -178,7 +194,7 @@ fn endorse_routine(
         }
         Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| EndorsementReport {
             places: vec![PlaceEndorsements::of(place, &sent, mine)],
-            notes: Vec::new(),
+            ..EndorsementReport::default()
         }))
     });
     plan.transpose()
@@ -189,28 +205,30 @@ fn restores_admin(body: &Body) -> bool {
     matches!(body, Body::AddAdmin(_) | Body::LiftSuspension(_))
 }
 
-/// Returns an error if a later removal or suspension wins over a proposal (I4), which would then be reported as in effect.
-fn ensure_not_overridden(document: &Document, id: &StatementId) -> Result<(), AdminError> {
-    let proposal = document.graph().get(id).filter(|proposal| proposal.body().is_some_and(restores_admin));
-    if !proposal.is_some_and(|proposal| is_outdated(document, proposal)) {
-        return Ok(());
-    }
-    let id = short(id);
-    Err(AdminError::usage(format!(
-        "{id} would have no effect, because that person was removed or suspended since it was made"
-    ))
-    .hint(format!("propose it again, or let its author run: keymesh pending withdraw {id}")))
+/// Returns the error for an outdated proposal.
+pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated) -> AdminError {
+    let (id, body) = (short(&proposal.id()), proposal.body());
+    // Released scripts know this status for these.
+    let is_usage = outdated == Outdated::Overtaken || body.is_some_and(restores_admin);
+    let what = format!("{id} was not endorsed: it {outdated}");
+    let command = match body {
+        Some(Body::ProposeChange(change)) if change.file.is_some() => "`keymesh apply`",
+        _ => "its command",
+    };
+    let error = if is_usage { AdminError::usage(what) } else { AdminError::new(ErrorKind::Overtaken, what) };
+    error
+        .hint(format!("its author runs `keymesh pending withdraw {id}`, and repeats {command} if that is still wanted"))
 }
 
-/// Returns an error for a reshare whose epoch has passed. Clients without a memory of that epoch would trust its committee.
-fn ensure_not_overtaken(document: &Document, id: &StatementId) -> Result<(), AdminError> {
-    let body = document.graph().get(id).and_then(CheckedStatement::body);
-    if !body.zip(document.tenant()).is_some_and(|(body, tenant)| is_overtaken(body, tenant)) {
-        return Ok(());
+/// Leaves out the steps of changes that the user has endorsed, or names, too. A script may endorse all entries of `pending --json`.
+fn without_covered_steps(places: &Places, texts: &[String], me: &PrincipalId) -> Vec<String> {
+    let named: BTreeSet<StatementId> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+    let mut covered = BTreeSet::new();
+    for place in &places.read {
+        let changes = place.pending().iter().filter(|one| one.persons.contains(me) || named.contains(&one.statement));
+        covered.extend(changes.flat_map(|one| place.document().steps_of(&one.statement)).map(CheckedStatement::id));
     }
-    let id = short(id);
-    Err(AdminError::usage(format!("{id} would move no share, because another change of its root came first"))
-        .hint(format!("propose it again if it is still needed, and let its author run: keymesh pending withdraw {id}")))
+    texts.iter().filter(|text| !text.parse::<StatementId>().is_ok_and(|id| covered.contains(&id))).cloned().collect()
 }
 
 /// Returns an error for a proposal that is left from an abandoned restore.
@@ -368,6 +386,8 @@ pub struct EndorsementReport {
     places: Vec<PlaceEndorsements>,
     /// Warnings that a proposal may do something else than it says. Scripts see them only here.
     notes: Vec<String>,
+    /// The outdated proposals, which were not endorsed.
+    refused: Vec<StatementId>,
 }
 
 /// Serialises the lists of all places as one. `accepted_by` is absent if there was nothing to endorse.
@@ -383,11 +403,18 @@ impl Serialize for EndorsementReport {
         if !self.notes.is_empty() {
             map.serialize_entry("notes", &self.notes)?;
         }
+        if !self.refused.is_empty() {
+            map.serialize_entry("refused", &self.refused)?;
+        }
         map.end()
     }
 }
 
 impl Render for EndorsementReport {
+    fn is_bad(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
     fn text(&self, _: &View) -> String {
         if self.places.is_empty() {
             return "nothing to do; you have endorsed all of these already, or enough others have".to_owned();
@@ -520,7 +547,7 @@ mod tests {
         tenant.sign("bob", &Body::Endorse(removal));
         tenant.make_block();
         let fresh = tenant.sign("ann", &addition);
-        assert_eq!([stale, fresh].map(|id| ensure_not_overridden(&tenant.document, &id).is_ok()), [false, true]);
+        assert_eq!([stale, fresh].map(|id| Outdated::of(&tenant.document, &id).is_none()), [false, true]);
         let warnings = admins::revived_signatures(&tenant.document, &addition);
         assert!(matches!(&warnings[..], [only] if only.contains(&short(&revenge))), "{warnings:?}");
     }
@@ -560,7 +587,7 @@ mod tests {
         };
         let waits = StatementStatus::Waits { have: 2, required: 3 };
         let places = vec![place("mesh demo", StatementStatus::Effective), place("tenant acme", waits)];
-        assert_matches("endorse", &EndorsementReport { places, notes: Vec::new() });
+        assert_matches("endorse", &EndorsementReport { places, ..EndorsementReport::default() });
         assert_matches("endorse-nothing", &EndorsementReport::default());
     }
 }

@@ -77,6 +77,12 @@ pub struct PendingProposal {
 }
 
 impl PendingProposal {
+    /// Returns true if commands refuse to endorse it.
+    #[doc(hidden)]
+    pub fn is_outdated(&self) -> bool {
+        self.details.contains_key("outdated")
+    }
+
     /// Describes its support, as in `1 of 2 agreed (ann)`. `list` joins the names.
     pub(crate) fn support(&self, list: impl Fn(&[String]) -> String) -> String {
         let names = if self.agreed.is_empty() { String::new() } else { format!(" ({})", list(&self.agreed)) };
@@ -106,6 +112,9 @@ impl Render for PendingList {
             if let Some(lost) = proposal.author_lost_right {
                 lines.push(format!("    WARNING: {}", lost_right_words(&proposal.by, lost)));
                 endorse.push_str(&format!(" --by {}", short(&proposal.author)));
+            }
+            if proposal.is_outdated() {
+                endorse = format!("its author runs: keymesh pending withdraw {id}");
             }
             lines.push(format!(
                 "    by {} at {}; {}; {endorse} --as KEYFILE",

@@ -4,10 +4,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::outdated::{Outdated, is_outdated};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{Authority, Rule};
 use keymesh_mesh::state::document::Pending;
-use keymesh_wire::body::{Body, Forgetting, Issuer, KeyState, ReplacedAgents};
+use keymesh_wire::body::{Body, Forgetting, ReplacedAgents};
 use keymesh_wire::ids::{BlobHash, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
@@ -171,6 +172,7 @@ fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualP
                 .graph()
                 .get(&proposal.statement)
                 .is_some_and(|statement| statement.body() == Some(body) && !is_outdated(document, statement))
+            && !matches!(Outdated::of(document, &proposal.statement), Some(Outdated::Changed { .. }))
     };
     let best = pending.iter().filter(is_equal).max_by_key(|proposal| {
         // Each proposal creates a root of its own, so authors who endorsed each other's would create two.
@@ -197,64 +199,6 @@ pub(crate) fn waiting(document: &Document, change: &Change) -> Option<EqualPropo
         let body = document.graph().get(&one.statement)?.body().filter(|body| is_operation(body))?;
         (Change::new(document, [body.clone()]) == *change).then(|| pending(document, &one.author, body))?
     })
-}
-
-/// Returns true if a change in effect, which the author of this proposal had not seen, is about the same object. A new
-/// proposal would then have another effect than this one.
-pub(crate) fn is_outdated(document: &Document, proposal: &CheckedStatement) -> bool {
-    let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
-    let Some(proposed) = graph.index(&proposal.id()) else { return true };
-    graph.frame().iter().any(|change| {
-        let body = graph.entries()[*change].statement.body();
-        *change != proposed
-            && body.is_some_and(|body| concerns(proposal, body))
-            && !graph.precedes(*change, proposed)
-            && authority.is_effective(*change)
-    })
-}
-
-/// Returns true if the effect of a proposal depends on whether it is earlier or later than this change.
-fn concerns(proposal: &CheckedStatement, change: &Body) -> bool {
-    let Some(proposed) = proposal.body() else { return false };
-    match (proposed, change) {
-        (_, Body::Lift(targets)) => targets.contains(&proposal.id()),
-        (Body::AddAdmin(person), Body::RemoveAdmin(who)) | (Body::RemoveAdmin(who), Body::AddAdmin(person)) => {
-            person.principal == *who
-        }
-        (Body::LiftSuspension(who), Body::SuspendAdmin(other)) => who == other,
-        // A destruction from before a restore only suspends its key.
-        (Body::SetKeyState(change), Body::Restore(_)) => change.state == KeyState::Destroyed,
-        (Body::SetEndorsements(_), Body::SetEndorsements(_))
-        | (Body::NameVoters(_), Body::NameVoters(_))
-        | (Body::RequireBackup(_), Body::RequireBackup(_))
-        | (Body::TrustEvidence(_), Body::DistrustEvidence(_))
-        | (Body::Resume(_), Body::Halt(_))
-        | (Body::ForgetInstances(Forgetting::After(_)), Body::ForgetInstances(Forgetting::After(_))) => true,
-        (Body::AdmitNode(card), Body::RemoveNode(node)) | (Body::RemoveNode(node), Body::AdmitNode(card)) => {
-            card.node == *node
-        }
-        (Body::TrustEvidence(one), Body::TrustEvidence(other)) => {
-            Issuer::name_in(&one.certificate).is_some_and(|name| Issuer::name_in(&other.certificate) == Some(name))
-        }
-        (Body::AdmitNode(card), Body::AdmitNode(other)) => card.node == other.node,
-        (Body::PlaceNode(placement), Body::DisplaceNode(node))
-        | (Body::DisplaceNode(node), Body::PlaceNode(placement)) => placement.node == *node,
-        (Body::PlaceNode(placement), Body::PlaceNode(other)) => placement.node == other.node,
-        (Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_), Body::RevokeGrant(gone)) => {
-            proposed.references().empowers.contains(&gone.principal)
-        }
-        (Body::SetPolicy(policy), Body::SetPolicy(other)) => policy.scope == other.scope,
-        (Body::SetName(new), Body::SetName(other) | Body::Rename(other)) => new.object == other.object,
-        (Body::SetOwner(new), Body::SetOwner(other)) => new.key == other.key,
-        (Body::LendKey(new), Body::LendKey(other)) => (new.key, &new.machine) == (other.key, &other.machine),
-        (Body::SetInheritance(rule), Body::SetInheritance(other)) => rule.fleet == other.fleet,
-        (Body::SetFleet(fleet), Body::SetFleet(other)) => fleet.name == other.name,
-        (Body::SetQuota(quota), Body::SetQuota(other)) => quota.scope == other.scope,
-        (Body::SetMaxAge(limit), Body::SetMaxAge(other)) => limit.scope == other.scope,
-        (Body::AddClient(new), Body::AddClient(other)) => (new.keyring, &new.name) == (other.keyring, &other.name),
-        (Body::AddClient(new), Body::RevokeClient(gone)) => (new.keyring, &new.name) == (gone.keyring, &gone.name),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! One comparison of a file with its tenant: the differences, the change that resolves them, and the other proposals.
 
+use std::path::{Path, PathBuf};
+
 use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::{Body, Scope};
 use keymesh_wire::ids::PrincipalId;
 
 use super::difference::{self, Direction, Extras, Step};
 use super::draft::Draft;
+use super::origins;
 use super::proposals::{self, OtherProposal, ProposalState};
 use super::read::TenantFile;
 use super::setup::Present;
@@ -20,6 +23,8 @@ pub(super) struct Comparison {
     pub present: Present,
     /// The file's scope; absent while it does not exist.
     pub scope: Option<Scope>,
+    /// The path of a file that may be one of several for the whole tenant.
+    pub partial_file: Option<PathBuf>,
     pub steps: Vec<Step>,
     /// Absent if the signer's roles hide a part of the tenant.
     pub draft: Option<Draft>,
@@ -35,8 +40,15 @@ impl Comparison {
         let wanted = file.for_tenant(env, &mut present)?;
         let steps = difference::between(&wanted, &present, extras, env.now());
         let draft = Draft::of(&mut present, &steps.iter().collect::<Vec<_>>(), env.signer()?.principal(), env.now());
-        let mut comparison =
-            Self { scope: present.scope(&wanted.scope), present, steps, draft: None, proposals: Vec::new() };
+        let partial_file = file.unscoped_path().filter(|_| matches!(extras, Extras::Keep)).map(Path::to_owned);
+        let mut comparison = Self {
+            scope: present.scope(&wanted.scope),
+            partial_file,
+            present,
+            steps,
+            draft: None,
+            proposals: Vec::new(),
+        };
         draft.iter().try_for_each(|draft| comparison.find_proposals(env, &draft.change))?;
         Ok(Self { draft, ..comparison })
     }
@@ -46,6 +58,11 @@ impl Comparison {
         if let Some((document, scope)) = self.present.part.whole_document().zip(self.scope) {
             self.proposals = proposals::others(env, document, scope, wanted, &env.signer()?.principal());
         }
+        let kept = self.partial_file.as_ref().map(|file| origins::of_other_files(env, file)).unwrap_or_default();
+        self.proposals
+            .iter_mut()
+            .filter(|one| kept.contains(&one.statement))
+            .for_each(|one| one.state = ProposalState::Waits);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The pending proposals in a file's scope that the file does not ask for. If admins approve one, the tenant differs from the file.
 
+use keymesh_advisor::proposal::outdated::Outdated;
 use keymesh_advisor::proposal::summary::describe;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Scope, Target};
@@ -53,7 +54,8 @@ pub(super) fn others(
     for pending in &tenant.pending {
         let statement = pending.statement;
         let Some(body) = document.graph().get(&statement).and_then(CheckedStatement::body) else { continue };
-        if wanted.is_proposed_by(document, &statement) || wanted.includes(body) {
+        let is_wanted = wanted.is_proposed_by(document, &statement) || wanted.includes(body);
+        if is_wanted && Outdated::of(document, &statement).is_none() {
             continue;
         }
         let mut signatures = change::signatures_of(document, &statement, me);

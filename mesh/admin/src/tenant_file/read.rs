@@ -91,6 +91,11 @@ fn first_placeholder(text: &str) -> Option<(usize, &'static str)> {
 }
 
 impl TenantFile {
+    /// Returns its path if it names no scope.
+    pub(super) fn unscoped_path(&self) -> Option<&Path> {
+        self.content.scope.is_none().then_some(&self.path)
+    }
+
     /// Returns what the file wants. It may refer to namespaces, keyrings and machines that only the tenant has.
     pub(super) fn for_tenant(&self, env: &Env, present: &mut Present) -> Result<Wanted, AdminError> {
         let (file, mut wanted) = (&self.content, Wanted::default());

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Difference;
 use super::comparison::Comparison;
 use super::difference::{Direction, Step};
 use super::draft::{Draft, Obstacle};
 use super::proposals::{self, OtherProposal};
 use super::report::{self, Entry, State};
 use super::singly::{self, Agree, NOT_TRIED};
+use super::{Difference, origins};
 use crate::client::declared;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan;
@@ -194,5 +194,9 @@ fn propose(env: &Env, comparison: &Comparison, draft: &Draft, agree: Agree<'_>) 
     let mut changes = ChangeSet::on(held.clone(), part.doors().to_vec(), env.signer()?);
     changes.add_change(env, &draft.change, comparison.scope)?;
     let mut plan = plan::Draft::of(env, changes).send(NodeSelection::All, |_, sent| sent.report());
-    agree(&mut plan).and_then(|()| plan.apply(env))
+    let sent = agree(&mut plan).and_then(|()| plan.apply(env))?;
+    if let Some((proposal, file)) = sent.statements.first().zip(comparison.partial_file.as_ref()) {
+        origins::note(env, proposal.statement, file);
+    }
+    Ok(sent)
 }

@@ -11,7 +11,7 @@ use keymesh_mesh::view::TenantView;
 use keymesh_wire::body::{Body, EvidenceRoot, NewClient, NewPolicy, Role, Subject};
 use serde::Serialize;
 
-use crate::fleets::Obstacle;
+use crate::fleets::{Obstacle, account_of};
 use crate::paths::{client_path, scope_path};
 use crate::policy::review::{Finding, KnownNames, findings};
 use crate::policy::weakens;
@@ -73,6 +73,11 @@ pub enum Warning {
     StricterRatings {
         lockout: String,
     },
+    /// A fleet gets another account, so its present members cannot renew.
+    FleetLeavesAccount {
+        fleet: String,
+        account: String,
+    },
 }
 
 /// Returns the warnings about these steps, which lead from one state to the other.
@@ -86,6 +91,11 @@ pub(super) fn between(before: &TenantState, view: &Arc<TenantView>, steps: &[Bod
             Body::AddClient(new) => {
                 let doubts = new.login().into_iter().flat_map(|rule| login_warnings(after, rule));
                 warnings.extend(doubts.map(|doubt| Warning::TokenRule { client: client_path(after, new), doubt }));
+            }
+            Body::SetFleet(new) => {
+                let present = before.fleets.get(&new.name).map(|fleet| account_of(&fleet.definition));
+                let left = present.filter(|account| *account != account_of(new));
+                warnings.extend(left.map(|account| Warning::FleetLeavesAccount { fleet: new.name.clone(), account }));
             }
             Body::TrustEvidence(new) => warnings.extend(of_ratings(before, new)),
             Body::Revoke(revocation) => {

@@ -65,6 +65,12 @@ impl fmt::Display for Warning {
             Self::FleetClosed { fleet, obstacle } => {
                 write!(f, "no machine could enrol in fleet {fleet} or renew, because {obstacle}")
             }
+            Self::FleetLeavesAccount { fleet, account } => {
+                write!(
+                    f,
+                    "fleet {fleet} leaves {account}, so its members there cannot renew, and lose their keys when their terms end"
+                )
+            }
             Self::FleetRevoked { fleet } => {
                 write!(
                     f,

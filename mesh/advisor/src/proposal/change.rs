@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::summary::describe_body;
 use super::{Details, Past, PolicyOrder};
-use crate::effects::Preview;
 use crate::names::Names;
 use crate::paths::scope_path;
 
@@ -27,7 +26,6 @@ impl Details {
         {
             self.fact_as("file_scope", scope, scope_path(tenant, &scope));
         }
-        let mut bodies = Vec::new();
         for (step, body) in document.steps_of(id).into_iter().filter_map(|step| Some((step.id(), step.body()?))) {
             let (mut details, order) = (Self::default(), PolicyOrder::of(document, &step));
             details.of_tenant(Past { document: Some(document), order: &order }, &step, body, tenant, None, names);
@@ -38,10 +36,7 @@ impl Details {
                 details.fact("subject", trusted.subject);
             }
             self.steps.push((body.kind(), describe_body(body, Some(tenant), Some(document), names), details));
-            bodies.push(body.clone());
         }
-        // The time of the last block is the same for all approvers.
-        self.preview = Preview::of(document, bodies).map(|preview| (preview, tenant.last_block));
     }
 
     /// Compares the policies of the steps, and computes the effects. They come last, next to the question to the approver.
@@ -49,8 +44,11 @@ impl Details {
         let mut steps: Vec<Value> = Vec::new();
         for (kind, what, mut details) in std::mem::take(&mut self.steps) {
             details.compare_policies();
-            self.lines.push(format!("step {}: {what}", steps.len() + 1));
-            self.lines.nest(details.lines);
+            let number = steps.len() + 1;
+            if !self.omitted_steps.contains(&number) {
+                self.lines.push(format!("step {number}: {what}"));
+                self.lines.nest(details.lines);
+            }
             steps.push(json!({"kind": kind, "what": what, "details": details.json}));
         }
         if !steps.is_empty() {

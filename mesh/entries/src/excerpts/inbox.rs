@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::paths::{joined, keyring_path};
 use keymesh_advisor::proposal::PolicyOrder;
+use keymesh_advisor::proposal::outdated::Outdated;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::{Document, TenantState};
@@ -20,6 +21,8 @@ use crate::PAGE_BYTES;
 pub const MAX_DELETED: usize = 1000;
 /// The number of deleted keys that are named for each keyring.
 const EXAMPLES: usize = 3;
+/// The number of proposals that a node compares with all earlier decisions.
+const MAX_COMPARED: usize = 1000;
 
 /// Everything in a tenant that waits for its admins.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,12 +90,16 @@ impl InboxExcerpt {
     /// [`Code::TooLarge`](keymesh_wire::error::Code::TooLarge).
     pub fn limited(document: &Document) -> Result<Self, WireError> {
         let pending = document.tenant().into_iter().flat_map(|tenant| &tenant.pending);
-        let mut bytes = 0;
-        for envelope in pending.filter_map(|pending| document.graph().envelope(&pending.statement)) {
+        let (ids, mut bytes) = (Vec::from_iter(pending.map(|pending| pending.statement)), 0);
+        for envelope in ids.iter().filter_map(|id| document.graph().envelope(id)) {
             bytes += envelope.len();
-            if bytes > PAGE_BYTES {
+            if bytes > PAGE_BYTES || ids.len() > MAX_COMPARED {
                 return Err(needs_document("too many proposals are pending"));
             }
+        }
+        // The excerpt has no field for this, and a client would endorse the proposal.
+        if Outdated::is_any(document, &ids) {
+            return Err(needs_document("a pending proposal is outdated"));
         }
         Ok(Self::of(document))
     }

@@ -5,6 +5,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::report::pending::PendingList;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::places::Places;
+use keymesh_admin::text::format::to_json;
 use keymesh_admin::text::view::Detail;
 use keymesh_admin::{approval, proposal};
 
@@ -45,15 +46,20 @@ pub fn run(env: &Env, proposals: &Proposals) -> Result<Output, AdminError> {
 /// Lists the pending proposals with everything that each would change.
 fn list(env: &Env) -> Result<Output, AdminError> {
     let mut places = Places::read(env)?;
-    let mut proposals = Vec::new();
+    let (mut proposals, mut entries) = (Vec::new(), Vec::new());
     for place in &places.read {
-        proposals.extend(place.listed().map(|pending| proposal::in_place(place, pending, places.mesh())));
+        for listed in place.listed().map(|pending| proposal::in_place(place, pending, places.mesh())) {
+            entries.push(to_json(&listed));
+            entries.extend(proposal::step_entries(place.document(), &listed));
+            proposals.push(listed);
+        }
     }
     // Without a key, only the mesh's document was read, so an empty list would be misleading.
     if let Some(error) = places.no_key.take_if(|_| proposals.is_empty()) {
         return Err(error);
     }
     let mut output = Output::of(&PendingList { pending: proposals, unread: places.gaps() }, Detail::Summary);
+    output.json["pending"] = entries.into();
     if places.read.iter().filter_map(|place| place.document().tenant()).any(|tenant| approval::is_required(tenant)) {
         output.text.push_str("\nmachines that wait for approval are not proposals; see `keymesh inbox`");
     }

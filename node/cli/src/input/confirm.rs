@@ -86,6 +86,7 @@ impl Consent {
         let result = procedure.finish(env, |env, step| {
             let plan = step.plan();
             all.changes.extend_from_slice(&plan.consequences().changes);
+            all.impact.extend_from_slice(&plan.consequences().impact);
             all.tolerance = plan.consequences().tolerance.clone().or(all.tolerance.take());
             self.agree(env, plan)
         })?;

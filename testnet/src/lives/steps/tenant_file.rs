@@ -10,6 +10,7 @@ use crate::lives::model::FOUNDERS;
 pub const STEPS: &[Step] = &[
     Step { name: "apply-file", weight: |model| model.weight(true, 2), run: apply },
     Step { name: "propose-file", weight: |model| model.weight(true, 2), run: propose },
+    Step { name: "rival-proposals", weight: |model| model.weight(true, 2), run: rivals },
 ];
 
 /// An admin exports the tenant, adds a namespace to the file, and applies it.
@@ -54,4 +55,21 @@ fn propose(life: &mut Life) -> Result<(), Fault> {
     life.must_agree(&line)?;
     let last = apply(life, 3, "in-effect")?;
     Check::Effect.require(list(&last["other_proposals"]).is_empty(), format!("a proposal remains: {last}"))
+}
+
+/// An admin proposes a quota while that of another waits. Once the first one applies, only a repeated command can replace it.
+fn rivals(life: &mut Life) -> Result<(), Fault> {
+    let team = life.dice.name("team");
+    life.must("ann", &format!("namespace create {team}"))?;
+    let [first, second] = [1, 2].map(|keys| format!("namespace quota {team} {keys}"));
+    life.must("ann", &first)?;
+    let rival = life.must("bob", &second)?.value["statements"][0].clone();
+    if rival["missing_endorsements"].as_u64() > Some(0) {
+        life.must_agree(&first)?;
+        let id = text(&rival["statement"]);
+        let endorsed = life.keymesh("ann").run(["endorse", &id])?;
+        Check::Effect.require(endorsed.stderr.contains("was not endorsed"), "an outdated proposal was endorsed")?;
+        life.must("bob", &format!("pending withdraw {id}"))?;
+    }
+    life.must_agree(&second).map(drop)
 }

@@ -199,6 +199,8 @@ fn admins_learn_what_a_policy_bypasses_removes_and_overrides(fixture: &Fixture) 
     let [earlier, later] = ["earlier", "later"].map(propose);
     let warns = [(&exception["details"], "bypasses"), (&earlier["command_warnings"], "join:x-1")]
         .map(|(said, word)| said.to_string().contains(word));
-    let overridden = [&later, &earlier].map(|proposal| endorse(proposal)["overridden"] == true);
-    assert_eq!((warns, overridden), ([true, true], [false, true]), "{exception}\n{earlier}");
+    let overridden = &earlier["statements"][0]["statement"];
+    assert!(endorse(&later)["details"]["effects"].is_object(), "the approver sees who loses keys");
+    fixture.run(&fixture.colleague("bob"), 1, &format!("endorse {}", overridden.as_str().expect("an id")));
+    assert_eq!(warns, [true, true], "{exception}\n{earlier}");
 }

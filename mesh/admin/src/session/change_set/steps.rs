@@ -1,5 +1,6 @@
 //! Signs a [`Change`] as a chain of steps with a proposal, and follows up on it.
 
+use keymesh_advisor::proposal::outdated::Outdated;
 use keymesh_wire::body::{Body, ChangeProposal, Scope, Step};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::limits::{CHANGE_STEPS, PARENTS};
@@ -61,6 +62,11 @@ impl<G: BaseState> ChangeSet<G> {
         let who = self.signer.principal();
         let item = match self.equal_change(env, change) {
             Some(equal) => {
+                // Signatures under equal changes add up, so a new one could complete the outdated one.
+                let id = equal.statement.id();
+                if let Some(outdated) = self.held.whole_document().and_then(|document| Outdated::of(document, &id)) {
+                    return Err(crate::proposal::refusal(&equal.statement, outdated));
+                }
                 let endorses = self.held.tenant().is_admin(&who) && !equal.persons.contains(&who);
                 let endorsement = Body::Endorse(equal.statement.id());
                 let signed = endorses.then(|| self.held.sign(&*self.signer, env.now(), &endorsement)).transpose()?;

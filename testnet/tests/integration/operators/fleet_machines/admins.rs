@@ -190,17 +190,17 @@ fn ended_machines_are_explained_and_only_their_unshared_keys_are_destroyed() {
 }
 
 #[test]
-fn an_outdated_definition_of_a_fleet_is_approved_only_after_a_warning() {
+fn an_outdated_definition_of_a_fleet_is_refused() {
     let scene = Scene::new(Account::Gcp, "");
     scene.add_bob();
     scene.says("fleet add web --hourly 2", 0, "is proposed");
     scene.typed("bob", "fleet add web --hourly 3", "y\n", 0, "is proposed");
-    assert!(!scene.typed("admin", "approve web", "web\n", 0, "").contains("does not build on"));
-    scene.typed("bob", "approve web", "web\nn\n", 1, "does not build on the present definition of fleet web");
+    assert!(!scene.typed("admin", "approve web", "web\n", 0, "").contains("was not endorsed"));
+    scene.typed("bob", "approve web", "web\n", 1, "was not endorsed");
 }
 
 #[test]
-fn an_outdated_assignment_is_approved_only_after_a_warning() {
+fn an_outdated_assignment_is_refused() {
     let scene = Scene::new(Account::Gcp, "");
     let machines = [1, 2, 3].map(|number| scene.start(number));
     let keys = machines.each_ref().map(|machine| ok(machine, &scene.join("data.img"))["key"].clone());
@@ -212,14 +212,8 @@ fn an_outdated_assignment_is_approved_only_after_a_warning() {
     let name = scene.mesh.net.cli_as("bob").json(["--tenant", "acme", "inbox"]).expect("an inbox").value["proposals"]
         [0]["name"]
         .clone();
-    let answers = format!("{}\nn\n", text(&name));
-    scene.typed(
-        "bob",
-        &format!("approve {}", text(&outdated)),
-        &answers,
-        1,
-        "does not build on the present assignment",
-    );
+    let answers = format!("{}\n", text(&name));
+    scene.typed("bob", &format!("approve {}", text(&outdated)), &answers, 1, "was not endorsed");
 }
 
 #[test]

@@ -108,6 +108,27 @@ fn parallel_runs_create_each_keyring_once_and_all_succeed() {
 }
 
 #[test]
+fn a_job_applies_two_files_without_a_scope_and_endorses_all_that_is_listed() {
+    let scene = Scene::without_fleet();
+    scene.add_bob();
+    for (team, keys) in [("shop", 1), ("bank", 1), ("shop", 2)] {
+        scene.write(
+            &format!("{team}.toml"),
+            &format!("version = 1\ntenant = 'acme'\nnamespaces = ['{team}']\n[quotas]\n{team} = {keys}"),
+        );
+        scene.applied("admin", &format!("{team}.toml"), 7);
+    }
+    let pending = scene.admin("pending")["pending"].as_array().expect("a list").clone();
+    assert_eq!(Vec::from_iter(pending.iter().map(|one| text(&one["kind"]))), ["propose-change", "set-quota"].repeat(2));
+    assert_eq!(pending[1]["step_of"], pending[0]["statement"]);
+    let ids = Vec::from_iter(pending.iter().map(|one| text(&one["statement"])));
+    for chosen in [ids[..2].join(" "), ids[2].to_string(), ids[3].to_string()] {
+        scene.typed("bob", &format!("endorse {chosen}"), "y\n", 0, "");
+    }
+    ["shop", "bank"].into_iter().for_each(|team| drop(scene.applied("admin", &format!("{team}.toml --check"), 0)));
+}
+
+#[test]
 fn a_ci_proposes_and_admins_see_who_loses_keys() {
     let scene = Scene::new(Account::Gcp, "");
     let machine = scene.start(1);
