@@ -291,6 +291,7 @@ impl Content {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::proposal::details;
     use keymesh_documents::DocumentBuilder;
     use keymesh_entries::excerpts::inbox::InboxExcerpt;
     use keymesh_entries::overview;
@@ -353,6 +354,8 @@ mod tests {
         let in_force = tenant.sign("ann", &policy("in force"));
         tenant.sign("bob", &Body::Endorse(in_force));
         tenant.sign("ann", &policy("next"));
+        let text = format!("{}\n{}", tenant.state().policies[&Scope::Tenant][0].text, permits::FOR_OWNERS);
+        tenant.sign("ann", &Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text }));
         tenant.sign_after("bob", &early, &policy("concurrent"));
         tenant.sign("ann", &Body::AddAdmin(person("dan")));
         let principal = key_of("eve").principal();
@@ -366,9 +369,9 @@ mod tests {
         for proposal in proposals {
             let statement = CheckedStatement::from_bytes(&proposal.envelope).expect("valid");
             let whole = details(&tenant.document, &statement.id(), Some(mesh), &names);
-            let shown =
-                details_in_overview((&statement, &proposal.order), &part, mesh, &names).expect("an everyday kind");
-            assert_eq!((shown.lines, shown.json), (whole.lines, whole.json));
+            let shown = details_in_overview((&statement, &proposal.order), &part, mesh, &names);
+            let is_everyday = ["effects", "outdated"].iter().all(|key| !whole.json.contains_key(*key));
+            assert_eq!(shown.map(|shown| (shown.lines, shown.json)), is_everyday.then_some((whole.lines, whole.json)));
         }
     }
 }

@@ -250,6 +250,47 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
 }
 
 #[test]
+fn the_advice_for_a_lost_new_root_leads_to_its_confirmed_loss() {
+    const LOSS: &str = r#"
+        for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done
+        keymesh root holders dan.holder eve.holder --threshold 2; keymesh root drill
+        keymesh keyring create fast --class leased
+        keymesh root replace --to '2 of n1 n2 n3' --yes
+        keymesh machine add db-1 --key default/fast/late
+        keymesh backup create night.backup --to safe.holder; crash n1 n2 n3; mkdir continuous"#;
+    const ADVICE: &str = r#"
+        says() { keymesh "${@:2}" > said 2>&1 || true; cat said; grep -q "$1" said; }
+        keymesh restore r?/invite.json --yes || true
+        for name in dan eve; do keymesh holder open recover-*.request --holder $name.holder-key; done
+        says 'everything else' restore r?/invite.json --yes
+        lost=$(keymesh root status | grep LOST | grep -o 'root_[0-9a-f]*')
+        keymesh root replace $lost --to '2 of r1 r2 r3' --yes
+        keymesh root holders dan.holder eve.holder --threshold 2
+        says lost-versions status --json
+        says 'lost root was replaced\|guards this key, is lost' why db-1 default/fast/late
+        says 'previous versions are under a lost root' key rotate --due
+        says 'default/fast/late ver_' root replace $lost --retire --end-old-versions --json
+        if says lost-versions status --json; then exit 1; fi
+        keymesh restore r?/invite.json --yes
+        for try in {1..60}; do
+            says 'cutoff of tenant acme' backup merge continuous --holder safe.holder-key --out $try.backup &&
+                ! grep 'unable to open\|would lose all' said && exit
+            sleep 1
+        done
+        exit 1"#;
+    manual::run(
+        61,
+        &[
+            &quickstart(),
+            LOSS,
+            &restored_nodes("night.backup --backup $PWD/continuous --backup-to safe.holder"),
+            ADVICE,
+        ]
+        .join("\n"),
+    );
+}
+
+#[test]
 fn one_restore_recovers_the_roots_of_all_tenants_of_a_person() {
     let said = manual::run(
         60,
@@ -309,7 +350,9 @@ fn a_new_node_without_the_backups_of_the_others_is_admitted_with_a_warning() {
             "machine=n1; systemctl restart; wait_for_doors n1/invite.json",
             "keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 2> n4.log &",
             "keymesh node add n4/invite.json 2>&1",
-            "keymesh status --json > status; grep 'others in their committee have one: n2 and n3' status",
+            "keymesh status --json > status; grep 'has or had one: n2 and n3' status",
+            "keymesh node replace n1 --with n4/invite.json --yes",
+            "keymesh status --json > status; grep 'has or had one: n2, n3 and n4' status",
         ]
         .join("\n"),
     );

@@ -82,7 +82,7 @@ pub fn prune(
     }
     let impact = vec![
         format!("delete {} in {}, whose contents later runs have", count(deleted.len(), "object"), report.source),
-        "keymesh cannot undo this. The later runs lack destroyed keys that these objects may have.".to_owned(),
+        "No command undoes this. The later runs lack destroyed keys that these objects may have.".to_owned(),
     ];
     Ok(Draft::with(report).warn(impact).then(move |env, mut report| {
         for batch in deleted.chunks(BATCH) {

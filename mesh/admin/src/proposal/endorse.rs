@@ -55,7 +55,7 @@ fn endorse_in_documents(
 ) -> Result<Plan<EndorsementReport>, AdminError> {
     let me = env.signer()?.principal();
     let places = Places::read(env)?;
-    let targets = targets(&places, &without_covered_steps(&places, texts, &me))?;
+    let targets = targets(&places, texts, &me)?;
     let (mesh, mut acts) = (places.mesh().clone(), Vec::new());
     for place in places.read {
         let chosen = place.pending().iter().filter(|pending| targets.contains(&pending.statement));
@@ -66,8 +66,8 @@ fn endorse_in_documents(
         let weak = weak.filter(|weak| weak.can_gain() && !weak.present.contains(&me)).map(|weak| weak.statement);
         let all = waiting.map(|pending| pending.statement).chain(weak);
         let mut mine: Vec<StatementId> = all.filter(|id| targets.contains(id)).collect();
-        // A correction comes after what it corrects.
-        mine.sort_by_key(|id| place.held.document.graph().index(id));
+        // Changes come first, because a single rival would close them. A correction comes after what it corrects.
+        mine.sort_by_cached_key(|id| (place.document().steps_of(id).is_empty(), place.document().graph().index(id)));
         if mine.is_empty() {
             continue;
         }
@@ -336,7 +336,11 @@ fn ensure_intended(
 }
 
 /// Finds the proposals that the user named.
-pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<StatementId>, AdminError> {
+pub(crate) fn targets(
+    places: &Places,
+    texts: &[String],
+    me: &PrincipalId,
+) -> Result<BTreeSet<StatementId>, AdminError> {
     let all = &places.read;
     let waiting = all.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
     let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();
@@ -359,7 +363,7 @@ pub(crate) fn targets(places: &Places, texts: &[String]) -> Result<BTreeSet<Stat
         },
         found => found,
     };
-    texts.iter().map(find).collect()
+    without_covered_steps(places, texts, me).iter().map(find).collect()
 }
 
 /// Explains why a known statement cannot be endorsed.

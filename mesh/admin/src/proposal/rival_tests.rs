@@ -5,7 +5,7 @@ use keymesh_advisor::proposal::{GatheredDetails, details};
 use keymesh_entries::excerpts::inbox::InboxExcerpt;
 use keymesh_wire::body::*;
 use keymesh_wire::ids::{BlobHash, StatementId};
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::with_sources_of_steps;
 use crate::evidence::published::Cloud;
@@ -100,6 +100,18 @@ fn only_the_distrust_of_its_own_issuer_outdates_a_rotation() {
         tenant.sign("bob", &Body::DistrustEvidence(gone));
         assert_eq!(waiting.map(|id| is_outdated(&tenant, id)), [expected; 2]);
     }
+}
+
+#[test]
+fn an_agreed_rival_outdates_a_change_and_an_end_date_an_earlier_grant() {
+    let (mut tenant, Person { principal, name }) = (tenant(), person("eve"));
+    let role = NewRoles { principal, name, scope: Scope::Tenant, roles: vec![Role::Approver], until: None };
+    let unlimited = Body::AssignRoles(role.clone());
+    let waiting = [tenant.sign("cem", &unlimited), change(&mut tenant, vec![unlimited])];
+    let limited = tenant.sign("ann", &Body::AssignRoles(NewRoles { until: Some(WallTime(1_000_000)), ..role }));
+    assert_eq!(waiting.map(|id| is_outdated(&tenant, id)), [false; 2]);
+    tenant.sign("bob", &Body::Endorse(limited));
+    assert_eq!(waiting.map(|id| is_outdated(&tenant, id)), [true; 2]);
 }
 
 #[test]

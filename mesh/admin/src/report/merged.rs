@@ -191,7 +191,7 @@ impl Render for PruneReport {
         }
         if self.runs.iter().any(|run| run.fate == RunFate::Covered) {
             lines.push(
-                "NOTE: keymesh cannot see whether the destination keeps deleted objects in versions, snapshots or soft deletion. \
+                "NOTE: this command cannot see whether the destination keeps deleted objects in versions, snapshots or soft deletion. \
                  Destroyed keys stay there until those end"
                     .to_owned(),
             );

@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::conditions::is_lost;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::Key;
-use keymesh_mesh::state::tenant::KeyVersion;
+use keymesh_mesh::state::tenant::{Key, KeyVersion};
 use keymesh_wire::body::KeyState;
 use keymesh_wire::ids::{KeyringId, RootId};
 use serde::Serialize;
 
 use crate::text::format::list_words;
-use crate::text::names::{joined, keyring_path};
+use crate::text::names::{joined, key_path, keyring_path};
 
 /// Maximum number of keys that the text names for a keyring.
 const MAX_NAMED: usize = 8;
@@ -71,8 +70,7 @@ pub(crate) fn root_of(tenant: &TenantState, key: &Key, version: &KeyVersion) -> 
 fn lost_versions(tenant: &TenantState, root: &RootId) -> Vec<String> {
     let mut lost = tenant.keys.iter().filter(|(_, key)| key.state < KeyState::Destroyed).flat_map(|(id, key)| {
         let versions = key.versions.iter().filter(move |version| root_of(tenant, key, version) == Some(*root));
-        versions
-            .map(move |version| format!("  {} {}", crate::text::names::key_path(tenant, id), version.wrapped.version))
+        versions.map(move |version| format!("  {} {}", key_path(tenant, id), version.wrapped.version))
     });
     let (named, more) = (Vec::from_iter(lost.by_ref().take(MAX_NAMED)), lost.count());
     let title =

@@ -92,7 +92,7 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
 /// Returns the sets of holders among the proposals with these ids, or starts of ids.
 pub fn proposed(env: &Env, proposals: &[String]) -> Result<Vec<HolderSet>, AdminError> {
     let places = Places::read(env)?;
-    let named = crate::proposal::targets(&places, proposals)?;
+    let named = crate::proposal::targets(&places, proposals, &env.signer()?.principal())?;
     let body = |id| places.read.iter().find_map(|place| place.held.document.graph().get(id)?.body());
     let sets =
         named.iter().filter_map(|id| if let Body::NameHolders(set) = body(id)? { Some(set.clone()) } else { None });

@@ -17,6 +17,9 @@ use crate::error::AdminError;
 use crate::session::change_set::BaseState as _;
 use crate::session::env::Env;
 use crate::session::right::Right;
+use crate::text::format::printable;
+use crate::text::ids::short;
+use crate::warning::WarningKind;
 
 #[derive(Debug)]
 pub(super) struct Comparison {
@@ -59,10 +62,15 @@ impl Comparison {
             self.proposals = proposals::others(env, document, scope, wanted, &env.signer()?.principal());
         }
         let kept = self.partial_file.as_ref().map(|file| origins::of_other_files(env, file)).unwrap_or_default();
-        self.proposals
-            .iter_mut()
-            .filter(|one| kept.contains(&one.statement))
-            .for_each(|one| one.state = ProposalState::Waits);
+        for proposal in self.proposals.iter_mut().filter(|one| one.state == ProposalState::Replaced) {
+            let Some(file) = kept.get(&proposal.statement) else { continue };
+            let (id, file) = (short(&proposal.statement), printable(&file.to_string_lossy()));
+            let warning = format!(
+                "your change from {file} still waits; if this file reverts it, run: keymesh pending withdraw {id}"
+            );
+            env.warn(WarningKind::WiderAccess, warning);
+            proposal.state = ProposalState::Waits;
+        }
         Ok(())
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A change records only its file's scope. Jobs for 0.3.0 apply several files without one, which must not withdraw each other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use keymesh_wire::ids::StatementId;
@@ -19,8 +19,6 @@ const KEPT: Millis = Millis::seconds(31 * 24 * 3600);
 
 #[derive(Serialize, Deserialize)]
 struct Origin {
-    /// The path as the user gave it. It stays the same if a CI uses a new directory for each run.
-    given: PathBuf,
     resolved: PathBuf,
     time: WallTime,
 }
@@ -30,15 +28,19 @@ pub(super) fn note(env: &Env, change: StatementId, file: &Path) {
     let (Ok(context), Ok(resolved), time) = (env.context_path(), file.canonicalize(), env.now()) else { return };
     let mut origins = all(env);
     origins.retain(|_, origin| origin.time.plus(KEPT) > time);
-    origins.insert(change, Origin { given: file.to_owned(), resolved, time });
+    origins.insert(change, Origin { resolved, time });
     let _ = write(&context.with_extension(EXTENSION), &origins, true);
 }
 
-/// Returns the changes that came from other files than this one, if those still exist.
-pub(super) fn of_other_files(env: &Env, file: &Path) -> BTreeSet<StatementId> {
-    let Ok(resolved) = file.canonicalize() else { return BTreeSet::new() };
-    let is_other = |origin: &Origin| origin.given != file && origin.resolved != resolved && origin.resolved.is_file();
-    all(env).into_iter().filter(|(_, origin)| is_other(origin)).map(|(change, _)| change).collect()
+/// Returns the changes that came from files with other names, if those still exist. A CI may use a new directory for each run.
+pub(super) fn of_other_files(env: &Env, file: &Path) -> BTreeMap<StatementId, PathBuf> {
+    let Ok(resolved) = file.canonicalize() else { return BTreeMap::new() };
+    let is_other = |origin: &Origin| origin.resolved.file_name() != resolved.file_name() && origin.resolved.is_file();
+    all(env)
+        .into_iter()
+        .filter(|(_, origin)| is_other(origin))
+        .map(|(change, origin)| (change, origin.resolved))
+        .collect()
 }
 
 fn all(env: &Env) -> BTreeMap<StatementId, Origin> {

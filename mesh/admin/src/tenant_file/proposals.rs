@@ -55,12 +55,13 @@ pub(super) fn others(
         let statement = pending.statement;
         let Some(body) = document.graph().get(&statement).and_then(CheckedStatement::body) else { continue };
         let is_wanted = wanted.is_proposed_by(document, &statement) || wanted.includes(body);
-        if is_wanted && Outdated::of(document, &statement).is_none() {
-            continue;
-        }
         let mut signatures = change::signatures_of(document, &statement, me);
         if !signatures.iter().any(|signature| file_of(document, signature) == Some(scope)) {
             signatures.clear();
+        }
+        // The signer's own change is made again if it is outdated.
+        if is_wanted && (signatures.is_empty() || Outdated::of(document, &statement).is_none()) {
+            continue;
         }
         let steps = document.steps_of(&statement).into_iter().filter_map(CheckedStatement::body);
         if !signatures.is_empty() || steps.chain([body]).any(|decision| is_in_scope(tenant, scope, decision)) {

@@ -23,8 +23,11 @@ impl Effects {
         let for_services = "note: would lose keys for services, and keep them for volumes";
         add_limited(&mut lines, None, for_services, &self.loses_without_receipt);
         add_limited(&mut lines, None, "would gain keys", &self.gains);
+        let loses_later = self.warnings.iter().any(|warning| matches!(warning, Warning::FleetLeavesAccount { .. }));
         match self.complete {
-            true if lines.0.is_empty() => lines.push("no enrolled machine would lose or gain a key".to_owned()),
+            true if lines.0.is_empty() && !loses_later => {
+                lines.push("no enrolled machine would lose or gain a key".to_owned())
+            }
             true => {}
             false => lines.push(
                 "note: there are too many machines and keys to try all pairs, so more may lose or gain keys".to_owned(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, Forgetting, Issuer, KeyState};
+use keymesh_wire::body::{Body, Delegation, Forgetting, Issuer, KeyState, NewRoles};
 use keymesh_wire::ids::{BlobHash, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
@@ -140,6 +140,15 @@ impl<'d> Decisions<'d> {
             let (by, rival) = rivals.find(|(other, _)| is_decided(*other) && !self.was_seen(*other, index))?;
             return Some(Outdated::Changed { by: name(*by), kind: rival.kind() });
         }
+        // The next block would close the change.
+        let objects: BTreeMap<_, usize> = steps.iter().filter_map(|step| step.body()?.step_target()).zip(1..).collect();
+        for (by, rival) in self.all.iter().filter(|(other, _)| authority.block_of_effect(*other).is_none()) {
+            if let Some(step) =
+                rival.targets().iter().find_map(|object| objects.get(object)).filter(|_| authority.is_agreed(*by))
+            {
+                return Some(Outdated::StepChanged { step: *step, by: name(*by), kind: rival.kind() });
+            }
+        }
         let denials = self.all.iter().filter(|(_, other)| {
             matches!(
                 other,
@@ -164,15 +173,14 @@ impl<'d> Decisions<'d> {
         } else if earlier.author() == later.author() || earlier.body().is_none_or(|body| body.targets().is_empty()) {
             Vec::new()
         } else {
-            // Admins can also endorse a decision that has long been in effect.
-            let time = |index| self.document.blocks().time_of(index);
-            let was_needed = |signature: &usize| match authority.took_effect(decision) {
-                Some(effect) => time(*signature).is_some_and(|time| time <= effect),
-                None => authority.is_agreed(decision),
-            };
-            authority.endorsements_of(decision).filter(was_needed).collect()
+            authority.endorsements_of(decision).collect()
         };
-        signatures.into_iter().chain([decision]).all(|index| graph.precedes(index, proposal))
+        // Admins can also endorse a decision that has long been in effect.
+        let was_needed = |signature: &usize| match authority.took_effect(decision) {
+            Some(effect) => self.document.blocks().time_of(*signature).is_some_and(|time| time <= effect),
+            None => authority.is_agreed(decision),
+        };
+        signatures.into_iter().filter(was_needed).chain([decision]).all(|index| graph.precedes(index, proposal))
     }
 
     /// Returns true if the effect of a proposal depends on whether it is earlier or later than this change.
@@ -201,9 +209,12 @@ impl<'d> Decisions<'d> {
             (Body::PlaceNode(placement), Body::DisplaceNode(node))
             | (Body::DisplaceNode(node), Body::PlaceNode(placement)) => placement.node == *node,
             (Body::PlaceNode(placement), Body::PlaceNode(other)) => placement.node == other.node,
-            (Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_), Body::RevokeGrant(_)) => {
-                change.targets().iter().any(|gone| proposed.targets().contains(gone))
-            }
+            (
+                Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_),
+                Body::RevokeGrant(_)
+                | Body::AssignRoles(NewRoles { until: Some(_), .. })
+                | Body::Delegate(Delegation { until: Some(_), .. }),
+            ) => change.targets().iter().any(|gone| proposed.targets().contains(gone)),
             (Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_), Body::RemoveAdmin(who)) => {
                 proposed.references().empowers.contains(who)
             }

@@ -91,6 +91,10 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
     let ids = |proposals: &[&Proposal]| -> String {
         proposals.iter().map(|one| format!(" {}", one.pending.statement)).collect()
     };
+    if chosen.iter().all(|one| one.pending.is_outdated()) {
+        // This explains the refusal before the question, and sends nothing.
+        drop(proposal::endorse_listed(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))?);
+    }
     if is_asked(env) {
         env.progress(harmless(&format!("{}\n", change.describe())));
         if confirm::answer(&printable(&format!("This changes rights or rules. To agree, type `{name}`:")))? != name {
