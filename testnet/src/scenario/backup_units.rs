@@ -11,7 +11,7 @@ use crate::report::{Observed, Step};
 use crate::testnet::Testnet;
 use crate::topology::Place;
 
-/// The second disk stands for a file server. Its directory belongs to a group of which the node's user is a member.
+/// The second disk stands for a file server. The node's user is in the group of its directory.
 const PREPARATION: &str = "dpkg --install keymesh_*.deb
 groupadd backups
 usermod --append --groups backups keymesh
@@ -25,7 +25,7 @@ keymesh node join mesh.genesis --name n1 --zone own/a --listen 10.0.0.1 --servic
     --backup /mnt/nas/keymesh --backup-to safe.holder 2>&1 | grep ReadWritePaths
 soon logged 'is read-only'
 install -m 600 safe.holder /var/lib/keymesh/node
-keymesh backup probe | grep 'unable to read'
+(! keymesh backup probe) | grep 'unable to read'
 chown keymesh /var/lib/keymesh/node/safe.holder
 mkdir -m 700 '/mnt/nas/keymesh/#recycle'
 umount /mnt/nas";

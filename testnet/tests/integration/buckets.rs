@@ -128,6 +128,14 @@ fn only_tls_needs_authorities_and_the_image_has_them() {
     site.expect("SSL_CERT_FILE=store.pem keymesh backup probe $TLS", 0, &["read back"]);
     site.expect(IMAGE, 1, &["UnknownIssuer", "name a private authority"]);
     site.expect(&format!("export AUTHORITIES=store.pem; {IMAGE}"), 0, &["read back"]);
+
+    site.expect(&set_up("--backup $TLS"), 0, &[]);
+    let in_image =
+        site.shell("exec unshare -rm sh -ec 'mount --bind etc /etc; exec keymesh run --config n1/node.toml'");
+    let _node = Process::spawn("n1", in_image, &site.folder.path().join("log")).expect("started");
+    site.until(
+        "keymesh node add n1/invite.json; keymesh backup prune $S3 --holder safe.holder-key --check | grep kept",
+    );
 }
 
 #[test]

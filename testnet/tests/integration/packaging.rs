@@ -165,7 +165,7 @@ fn the_same_program_gives_the_same_image() {
         fs::write(&program, content).expect("written");
         let mut command = Command::new(workspace().join(".ci/image"));
         command.arg("node").arg(&program).arg(folder.path().join(place)).env("SOURCE_DATE_EPOCH", "1790000000");
-        let printed = output(&mut command);
+        let printed = output(command.env("AUTHORITIES", "/dev/null"));
         let (path, digest) = printed.trim_end().split_once('\n').expect("a path and a digest");
         (fs::read(path).expect("an image"), digest.to_owned())
     };

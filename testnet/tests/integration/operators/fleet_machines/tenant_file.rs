@@ -242,7 +242,7 @@ fn a_command_and_a_file_build_the_same_change_and_their_signatures_add_up() {
     assert_eq!(change["operations"][0]["set-quota"]["keys"], 5, "{change}");
     scene.typed("ci", "namespace quota shop 5", "", 0, "0 of 2 agreed");
     assert_eq!(scene.admin("namespace quota shop 5")["plan"]["change"]["id"], change["id"]);
-    assert_eq!(scene.count("pending", "pending"), 1);
+    assert_eq!(scene.count("pending", "pending"), 2, "one change and its step");
     assert_eq!(scene.apply("bob", "tenant.toml", 0, "in-effect"), ["quota of shop"]);
     scene.typed("ci", "namespace quota shop 5", "", 0, "may hold at most 5 keys");
 
