@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_advisor::proposal::summary::describe;
-use keymesh_mesh::state::Document;
+use keymesh_advisor::effects::Warning;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, Person};
 use keymesh_wire::ids::PrincipalId;
@@ -19,9 +18,7 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::{author, equal_proposal, names};
 use crate::text::format::list_words;
-use crate::text::ids::short;
 use crate::text::names::Names;
-use crate::warning::WarningKind;
 
 /// Proposes a new admin or operator. With `allow_same_name`, another one may have the person's name.
 pub fn add(env: &Env, role: Role, person: &Person, allow_same_name: bool) -> Result<Plan, AdminError> {
@@ -125,47 +122,17 @@ fn open(env: &Env, role: Role) -> Result<ChangeSet, AdminError> {
 }
 
 fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Result<Plan, AdminError> {
-    let revived = Vec::from_iter(warn_of_revival(env, &changes.held.document, body));
     changes.add(env, body)?;
+    let revives = changes.warnings().iter().any(Warning::needs_consent);
+    let revived = Vec::from_iter(
+        revives.then(|| "The proposals in the warnings can take effect together with this change.".to_owned()),
+    );
     let who = match body {
         Body::AddAdmin(person) => person.principal,
         Body::RemoveAdmin(who) | Body::LiftSuspension(who) => *who,
         other => unreachable!("{} changes no admins", other.kind()),
     };
     Ok(Draft::of(env, changes).warn(revived).then(move |env, changes| send(env, changes, what, who)))
-}
-
-/// Warns of [revived signatures](revived_signatures), also in commands that ask nothing. Returns a line for those that do.
-pub(crate) fn warn_of_revival(env: &Env, document: &Document, change: &Body) -> Option<String> {
-    let warnings = revived_signatures(document, change);
-    warnings.iter().for_each(|warning| env.warn(WarningKind::WiderAccess, warning));
-    (!warnings.is_empty())
-        .then(|| "The proposals in the warnings can take effect together with this change.".to_owned())
-}
-
-/// Names the unfinished proposals that a person had signed, if `change` gives that person the rights of an admin again. The
-/// person's own proposals become pending again too.
-pub(crate) fn revived_signatures(document: &Document, change: &Body) -> Vec<String> {
-    let (Body::AddAdmin(Person { principal: who, .. }) | Body::LiftSuspension(who)) = change else { return Vec::new() };
-    let (graph, authority, names) =
-        (document.graph(), document.authority(), author::with_former(Names::default(), document));
-    let statement = |index: usize| &graph.entries()[index].statement;
-    let valid = || graph.frame().iter().copied().filter(|index| authority.is_valid(*index));
-    let is_withdrawn =
-        |index| valid().any(|other| statement(other).body() == Some(&Body::Withdraw(statement(index).id())));
-    let is_revived = |index: &usize| {
-        let mut signatures = authority.endorsements_of(*index).chain([*index]);
-        !authority.is_effective(*index)
-            && signatures.any(|one| statement(one).author() == *who && !is_withdrawn(one))
-            && !is_withdrawn(*index)
-            && !authority.support(*index).persons.contains(who)
-    };
-    let warning = |index| {
-        let id = statement(index).id();
-        let (name, what) = (names.name(who), describe(document, &id, &names));
-        format!("unless it has expired, the signature of {name} counts again, and can complete {}: {what}", short(&id))
-    };
-    valid().filter(is_revived).map(warning).collect()
 }
 
 /// Sends the statements, and warns if one lost key would now prevent changes of who the admins are.

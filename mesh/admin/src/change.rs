@@ -10,15 +10,15 @@ mod operation;
 
 use std::collections::BTreeMap;
 
-use keymesh_advisor::effects::{Effects, Preview};
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::list::as_steps;
+pub(crate) use keymesh_advisor::proposal::list::comparable;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, NewPolicy, NewRoles, Role, Scope};
+use keymesh_wire::body::{Body, Role, Scope};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{ChangeId, DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::WallTime;
 use serde::ser::SerializeStruct as _;
 use serde::{Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
@@ -79,10 +79,6 @@ impl Change {
         Self { tenant, block: None, steps: steps.into_values().collect() }
     }
 
-    pub(crate) fn effects(&self, document: &Document, now: WallTime) -> Option<Effects> {
-        Preview::of(document, self.steps.clone())?.effects(now)
-    }
-
     /// Returns true if a statement proposes exactly these steps.
     pub(crate) fn is_proposed_by(&self, document: &Document, proposal: &StatementId) -> bool {
         let steps = document.steps_of(proposal);
@@ -96,22 +92,6 @@ impl Change {
             found.is_ok_and(|found| self.steps[found] == step)
         };
         as_steps(decision.clone()).into_iter().all(has)
-    }
-}
-
-/// Returns a policy without the differences that editors and git cause.
-pub(crate) fn comparable(policy: &str) -> String {
-    policy.replace("\r\n", "\n").trim().to_owned()
-}
-
-/// Returns a decision in the form that equal ones share. An assignment of several roles is split, because a step has one object.
-fn as_steps(decision: Body) -> Vec<Body> {
-    match decision {
-        Body::AssignRoles(new) => {
-            new.roles.iter().map(|role| Body::AssignRoles(NewRoles { roles: vec![*role], ..new.clone() })).collect()
-        }
-        Body::SetPolicy(new) => vec![Body::SetPolicy(NewPolicy { text: comparable(&new.text), ..new })],
-        other => vec![other],
     }
 }
 
@@ -143,7 +123,7 @@ pub(crate) fn is_open_withdrawal(document: &Document, statement: &CheckedStateme
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::Quota;
+    use keymesh_wire::body::{NewPolicy, NewRoles, Quota};
     use serde_json::json;
 
     use super::*;

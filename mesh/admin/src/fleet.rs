@@ -35,14 +35,17 @@ pub fn list(env: &Env) -> Result<FleetList, AdminError> {
     excerpts::read(env, None, |mut part| {
         let fleets =
             statuses(env, &mut part)?.into_iter().map(|status| FleetReport::of(part.tenant(), status)).collect();
-        Ok(FleetList { fleets, proposed: proposed(&part.undecided()?).map(|(_, new)| new.name.clone()).collect() })
+        Ok(FleetList {
+            fleets,
+            proposed: proposed(&part.undecided()?.with_steps()?).map(|(_, new)| new.name.clone()).collect(),
+        })
     })
 }
 
 /// Returns the keyrings of all fleets, including those that still wait for other admins.
 pub(crate) fn keyrings(env: &Env) -> Result<Vec<KeyringId>, AdminError> {
     excerpts::read(env, None, |mut part| {
-        let (statuses, undecided) = (statuses(env, &mut part)?, part.undecided()?);
+        let (statuses, undecided) = (statuses(env, &mut part)?, part.undecided()?.with_steps()?);
         let defined = statuses.iter().map(|status| &status.fleet.definition);
         Ok(defined.chain(proposed(&undecided).map(|(_, new)| new)).map(|fleet| fleet.keyring).collect())
     })
@@ -79,7 +82,7 @@ pub(crate) fn find(env: &Env, part: &mut PartialTenant, text: &str) -> Result<Fl
 }
 
 pub(crate) fn is_proposed(part: &mut PartialTenant, name: &str) -> Result<bool, AdminError> {
-    Ok(proposed(&part.undecided()?).any(|(_, new)| new.name == name))
+    Ok(proposed(&part.undecided()?.with_steps()?).any(|(_, new)| new.name == name))
 }
 
 /// Describes how distrusting a file affects the fleets that use it as their issuer.
@@ -103,7 +106,7 @@ fn statuses(env: &Env, part: &mut PartialTenant) -> Result<Vec<FleetStatus>, Adm
 
 /// Returns the definitions that wait for admins or for a block.
 fn proposed(undecided: &Undecided) -> impl Iterator<Item = (&VerifiedProposal, &NewFleet)> {
-    undecided.proposals.iter().filter_map(|proposal| match proposal.statement.body()? {
+    undecided.decisions().filter_map(|(proposal, decision)| match decision {
         Body::SetFleet(new) => Some((proposal, new)),
         _ => None,
     })

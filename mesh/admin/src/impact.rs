@@ -8,8 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
 pub use keymesh_advisor::proposal::permanent_effect;
-use keymesh_mesh::release::RefusalReason;
-use keymesh_mesh::state::TenantState;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{Body, KeyState, Subject};
 use keymesh_wire::entries::{ClaimEntry, InstanceEntry};
@@ -115,19 +113,6 @@ pub fn of_key<G: BaseState>(
         KeyState::Active | KeyState::Deactivated | KeyState::Compromised => "This cannot be undone.".to_owned(),
     });
     printed(lines)
-}
-
-/// Warns if a proposal destroys a key whose owner has access. An orphan's owner can renew at any time.
-pub fn of_present_owner(tenant: &TenantState, proposal: &Body, now: WallTime) -> Option<String> {
-    let Body::SetKeyState(change) = proposal else { return None };
-    let owner = tenant.keys.get(&change.key).filter(|_| change.state == KeyState::Destroyed)?.owner.as_deref()?;
-    let mut claims = tenant.enrolments.get(&owner.instance)?.holders.values();
-    claims.any(|claim| RefusalReason::of_machine(tenant, claim, now).is_none()).then(|| {
-        printable(&format!(
-            "WARNING: {owner} owns {}, and has neither ended nor been revoked",
-            key_path(tenant, &change.key)
-        ))
-    })
 }
 
 /// Describes the command that undoes something. Nodes accept it once the tenant's rights are final.

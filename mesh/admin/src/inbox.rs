@@ -13,6 +13,7 @@ use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::body::{Body, Role, Subject};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId, TenantId};
+use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 pub use self::change::Change;
@@ -187,7 +188,7 @@ impl Inbox {
         };
         match places {
             Ok(places) => {
-                let of_place = |place| Self::of_place(place, places.mesh(), &me);
+                let of_place = |place| Self::of_place(place, places.mesh(), &me, env.now());
                 tenants.extend(places.read[1..].iter().map(|place| (place.document().id(), of_place(place))));
                 for read in [of_place(&places.read[0])].into_iter().chain(tenants.into_values()) {
                     inbox.proposals.extend(read.proposals);
@@ -267,16 +268,15 @@ impl Inbox {
     }
 
     /// Returns what waits for the admins of a whole document.
-    fn of_place(place: &Place, mesh: &MeshState, me: &PrincipalId) -> Self {
+    fn of_place(place: &Place, mesh: &MeshState, me: &PrincipalId, now: WallTime) -> Self {
         let (mut inbox, tenant) = (Self::default(), place.document().tenant());
-        for waiting in place.listed() {
-            let body = place.document().graph().get(&waiting.statement).and_then(|statement| statement.body());
-            let steps = place.document().steps_of(&waiting.statement);
-            let steps: Vec<&Body> = steps.into_iter().filter_map(|step| step.body()).collect();
+        for (waiting, described) in proposal::in_place(place, mesh, now) {
+            let body = waiting.statement.body();
+            let steps = if waiting.support.is_change() { waiting.decisions() } else { Vec::new() };
             let name_of = |body: &Body| name_in(body, tenant, &place.names);
             let name = body.and_then(name_of).or_else(|| change::name_of_steps(&steps, name_of));
             let machine = body.zip(tenant).and_then(|(body, tenant)| machine_in(body, tenant));
-            let added = inbox.add(proposal::in_place(place, waiting, mesh), (body, name, machine), place.admins(), me);
+            let added = inbox.add(described, (body, name, machine), place.admins(), me);
             added.machines.extend(steps.iter().filter_map(|step| machine_in(step, tenant?)));
             added.step_names = steps.into_iter().filter_map(name_of).collect();
         }

@@ -16,12 +16,12 @@ use crate::text::format::count;
 use crate::text::time::moment;
 use crate::text::words::{state_word, subject_words};
 pub use by_author::{by_author, refusals};
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::CANCEL_BEFORE;
 use keymesh_wire::body::{Body, KeyState, Subject};
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::limits::LIFT_TARGETS;
-use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -65,9 +65,8 @@ fn cancelled(sent: SentReport, lifted: &[StatementId], key: KeyId, name: &str) -
 fn batches(document: &Document, lifted: &[StatementId]) -> Vec<Vec<StatementId>> {
     let mut rest: BTreeSet<StatementId> = lifted.iter().copied().collect();
     let mut batches = Vec::new();
-    for pending in document.tenant().into_iter().flat_map(|tenant| &tenant.pending) {
-        let proposal = document.graph().get(&pending.statement);
-        if let Some(Body::Lift(targets)) = proposal.and_then(CheckedStatement::body)
+    for (_, decision) in Proposal::all_decisions(document) {
+        if let Body::Lift(targets) = decision
             && targets.iter().all(|target| rest.contains(target))
         {
             rest.retain(|target| !targets.contains(target));

@@ -22,6 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use evaluation_context::read;
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::unmeasured;
@@ -36,7 +37,6 @@ use preview::{Preview, ScopeCheck, TextCheck};
 use serde::Serialize;
 
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::permits;
 use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
@@ -81,7 +81,9 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
     for line in preview.lines().into_iter().chain(advice) {
         env.progress(line);
     }
-    warn_of_dropped_permits(env, changes.held.tenant(), &place, &text);
+    changes.leave_to_command(|warning| {
+        matches!(warning, Warning::PolicyMistake { .. } | Warning::ForbidRemoved { .. } | Warning::LosesKeys(_))
+    });
     changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text }))?;
     let (doubts, scope) = (preview.doubts(), scope.to_owned());
     let doubt = (!doubts.is_empty()).then(|| format!("This policy {}.", list_words(&doubts)));
@@ -91,16 +93,6 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
             preview.weakens.iter().map(|forbid| format!("WARNING: this removes an existing forbid: {forbid}"));
         sent.outcome(format!("{what} the policy of {scope}")).lines(weakens).facts(&preview)
     }))
-}
-
-/// Warns if a text lacks the permits of single machines. A preview misses those that have not enrolled.
-fn warn_of_dropped_permits(env: &Env, tenant: &PartialState, place: &Scope, text: &str) {
-    if let Some(machines) = permits::machines_left_out(tenant, place, text) {
-        env.warn(
-            WarningKind::LostAccess,
-            format_args!("this removes the permits that `machine add` wrote for {machines}"),
-        );
-    }
 }
 
 /// Checks the text of a policy. Needs no node.
@@ -179,7 +171,6 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Pla
         let place = names::scope(changes.held.tenant(), scope)?;
         ensure_readable(changes.held.tenant(), policy)?;
         unmeasured(text, policy).iter().for_each(|finding| env.warn(WarningKind::WiderAccess, finding));
-        warn_of_dropped_permits(env, changes.held.tenant(), &place, text);
         changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");
         Ok(Draft::of(env, changes)

@@ -1,5 +1,8 @@
 //! Describes pending proposals, from a whole document or from excerpts.
 
+#[cfg(test)]
+mod assessment_tests;
+pub mod closed;
 mod endorse;
 #[cfg(test)]
 mod rival_tests;
@@ -7,10 +10,12 @@ mod withdraw;
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_advisor::proposal::outdated::{Outdated, is_overtaken};
+use keymesh_advisor::proposal::fate::{Fates, Outdated};
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
-use keymesh_advisor::proposal::{Details, GatheredDetails, Line, Mark, details_in_overview};
+use keymesh_advisor::proposal::{Details, GatheredDetails, details_in_overview};
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -25,42 +30,44 @@ pub(crate) use self::endorse::{refusal, targets};
 pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published;
-use crate::fleet::permit::sharing_fleet;
 use crate::impact::permanent_effect;
-use crate::machine::permits::{self, Permit};
-use crate::policy::owners;
+use crate::machine::permits::{self, Permit, sharing_fleet};
 use crate::report::pending::PendingProposal;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Place;
-use crate::text::format::{count, to_json};
+use crate::text::format::{list_words, to_json};
 use crate::text::names::{Names, key_path, scope_path};
 
-/// Describes a proposal in a whole document.
-pub fn in_place(place: &Place, pending: &Pending, mesh: &MeshState) -> PendingProposal {
-    let (document, names, id) = (place.document(), &place.names, &pending.statement);
-    let (what, body) = (describe(document, id, names), document.graph().get(id).and_then(CheckedStatement::body));
-    let is_refused = Outdated::of(document, id).is_some_and(|outdated| outdated != Outdated::Overtaken);
-    let mark = if is_refused { " (OUTDATED)" } else { "" };
-    let content = Content {
-        document: document.id(),
-        place: name_of(document),
-        words: body.map_or_else(|| what.clone(), |body| words(body, document.tenant(), Some(document), names)) + mark,
-        what,
-        irreversible: body.and_then(permanent_effect),
-        time: document.graph().get(id).map(CheckedStatement::time),
-        details: details_in_document(document, id, mesh, names),
-    };
-    content.with_support(pending, place.admins(), names)
-}
+/// The number of warnings in the sentence about a proposal. Its details have the others.
+const MAX_REMARKS: usize = 3;
 
-fn details_in_document(document: &Document, id: &StatementId, mesh: &MeshState, names: &Names) -> Details {
-    let body = document.graph().get(id).and_then(CheckedStatement::body);
-    let details =
-        with_source(with_sources_of_steps(GatheredDetails::of(document, id, Some(mesh), names), document, id), body);
-    with_warning(details, body.zip(document.tenant()).and_then(|(body, tenant)| warning(body, tenant)))
+/// Describes the proposals in a whole document that people should see.
+pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(Proposal<'p>, PendingProposal)> {
+    let (document, names, fates) = (place.document(), &place.names, Fates::of(place.document()));
+    let described = |proposal: Proposal<'p>| {
+        let (id, body) = (proposal.id(), proposal.statement.body());
+        let what = describe(document, &id, names);
+        let mark = match fates.fate(&id).outdated() {
+            Some(Outdated::Overtaken) => ", with NO EFFECT, because another change came first",
+            Some(_) => " (OUTDATED)",
+            None => "",
+        };
+        let content = Content {
+            document: document.id(),
+            place: name_of(document),
+            words: body.map_or_else(|| what.clone(), |body| action(body, document.tenant(), Some(document), names))
+                + mark,
+            what,
+            irreversible: body.and_then(permanent_effect),
+            time: Some(proposal.statement.time()),
+            details: with_source(GatheredDetails::among(&fates, &id, Some(mesh), names).finish_at(now), body),
+        };
+        (proposal, content.with_support(proposal.support, place.admins(), names))
+    };
+    place.listed().map(described).collect()
 }
 
 /// Describes a proposal of a tenant that was read in part.
@@ -70,7 +77,7 @@ fn details_in_document(document: &Document, id: &StatementId, mesh: &MeshState, 
 pub(crate) fn in_part(
     env: &Env,
     part: &mut PartialTenant,
-    VerifiedProposal { statement, pending, order }: &VerifiedProposal,
+    VerifiedProposal { statement, pending, order, .. }: &VerifiedProposal,
     names: &Names,
 ) -> Result<PendingProposal, AdminError> {
     let body = statement.body().ok_or_else(excerpts::insufficient)?;
@@ -87,26 +94,15 @@ pub(crate) fn in_part(
         document: tenant.id().into(),
         place: name_of_tenant(tenant),
         what: describe_body(body, Some(tenant.assume_loaded()), None, names),
-        words: words(body, Some(tenant.assume_loaded()), None, names),
+        words: action(body, Some(tenant.assume_loaded()), None, names),
         irreversible: permanent_effect(body),
         time: Some(statement.time()),
-        details: with_warning(with_source(details, Some(body)), warning(body, tenant)),
+        details: with_source(details, Some(body)),
     };
     Ok(content.with_support(pending, tenant.admins(), names))
 }
 
 /// Describes a proposal with names instead of ids, as the end of a sentence.
-fn words(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>, names: &Names) -> String {
-    let action = action(body, tenant, document, names);
-    match tenant.and_then(|tenant| bypassed(body, tenant)) {
-        Some(paths) => format!("{action}, WITHOUT the conditions of the permits of {paths}"),
-        None if tenant.is_some_and(|tenant| is_overtaken(body, tenant)) => {
-            format!("{action}, with NO EFFECT, because another change came first")
-        }
-        None => action,
-    }
-}
-
 fn action(body: &Body, tenant: Option<&TenantState>, document: Option<&Document>, names: &Names) -> String {
     if let Some(path) = tenant.and_then(|tenant| permits_owners(body, tenant)) {
         return format!("let machines get the keys that they own in {path}");
@@ -138,35 +134,15 @@ pub(crate) fn permits_owners(body: &Body, tenant: &PartialState) -> Option<Strin
     (added == permits::FOR_OWNERS).then(|| scope_path(tenant, &new.scope))
 }
 
-/// Names the scopes with written policies that a proposal bypasses, if it only adds the permits of commands.
-fn bypassed(body: &Body, tenant: &PartialState) -> Option<String> {
-    let Body::SetPolicy(new) = body else { return None };
-    let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
-    let written = permits::scopes_with_rules_around(tenant, &new.scope);
-    (!added.is_empty() && !permits::has_other_rules(added) && !written.is_empty())
-        .then(|| owners::paths(tenant, &written))
-}
-
-/// Returns a consequence of a proposal that an endorser could overlook.
-fn warning(body: &Body, tenant: &PartialState) -> Option<String> {
-    match body {
-        Body::SetPolicy(new) => match bypassed(body, tenant) {
-            Some(paths) => Some(format!("this bypasses the conditions of the permits of {paths}; forbids still apply")),
-            None => permits::machines_left_out(tenant, &new.scope, &new.text)
-                .map(|machines| format!("this policy lacks the permits that `machine add` wrote for {machines}")),
-        },
-        _ => is_overtaken(body, tenant).then(|| {
-            "another change took this epoch, so this moves no share; if it is still needed, propose it again".to_owned()
-        }),
+/// Returns the words that a warning adds to the sentence about its proposal.
+fn remark(warning: &Warning) -> Option<String> {
+    match warning {
+        Warning::Bypass { policies, .. } => {
+            Some(format!(", WITHOUT the conditions of the permits of {}", list_words(policies)))
+        }
+        Warning::Abandoned { .. } => Some(" (a LATER FILE does not ask for this)".to_owned()),
+        _ => None,
     }
-}
-
-fn with_warning(mut details: Details, warning: Option<String>) -> Details {
-    if let Some(warning) = warning {
-        details.lines.push_marked(Some(Mark::Warning), format!("WARNING: {warning}"));
-        details.json.insert("warning".to_owned(), warning.into());
-    }
-    details
 }
 
 /// Returns the text of a scope's policy, unless it has several.
@@ -194,40 +170,6 @@ fn with_source(mut details: Details, body: Option<&Body>) -> Details {
     {
         details.lines.push(format!("built into your program: {source}"));
         details.json.insert("built_in".to_owned(), source.into());
-    }
-    details
-}
-
-/// Folds the certificates of a change that the reader's own program contains into one line, and points to others of their kind.
-fn with_sources_of_steps(mut gathered: GatheredDetails, document: &Document, id: &StatementId) -> Details {
-    let roots = document.steps_of(id).into_iter().zip(1_usize..).filter_map(|(step, number)| match step.body()? {
-        Body::TrustEvidence(root) => Some((number, root)),
-        _ => None,
-    });
-    let (built_in, mut others): (Vec<_>, Vec<_>) =
-        roots.partition(|(_, root)| published::source_of(root.kind, &root.certificate).is_some());
-    others.retain(|(_, other)| built_in.iter().any(|(_, root)| root.kind == other.kind));
-    let mut omitted: BTreeMap<_, usize> = BTreeMap::new();
-    for (_, root) in built_in.iter().filter(|(number, _)| gathered.omit_step(*number)) {
-        *omitted.entry(root.kind).or_default() += 1;
-    }
-    let warnings = others.iter().map(|(number, _)| Line {
-        text: format!("WARNING: the file in step {number} is not built into your program; check its fingerprint, whatever its subject says"),
-        mark: Some(Mark::Warning),
-    });
-    let folded = omitted.into_iter().map(|(kind, steps)| Line {
-        text: format!(
-            "in {}: trust the certificates for {kind} evidence that are built into your program",
-            count(steps, "step")
-        ),
-        mark: None,
-    });
-    let mut details = gathered.finish();
-    details.lines.0.splice(..0, warnings.chain(folded));
-    for (key, steps) in [("built_in_steps", built_in), ("foreign_steps", others)] {
-        if !steps.is_empty() {
-            details.json.insert(key.to_owned(), steps.iter().map(|(number, _)| *number).collect());
-        }
     }
     details
 }
@@ -271,7 +213,7 @@ impl Content {
             place,
             kind: pending.kind,
             what,
-            words,
+            words: words + &details.warnings.iter().filter_map(remark).take(MAX_REMARKS).collect::<String>(),
             irreversible,
             author: pending.author,
             persons: pending.persons.clone(),
@@ -292,6 +234,7 @@ impl Content {
 #[cfg(test)]
 mod tests {
     use keymesh_advisor::proposal::details;
+    use keymesh_advisor::proposal::fate::contradicts;
     use keymesh_documents::DocumentBuilder;
     use keymesh_entries::excerpts::inbox::InboxExcerpt;
     use keymesh_entries::overview;
@@ -299,16 +242,24 @@ mod tests {
     use keymesh_wire::body::{CommitteeSpec, EpochRef, NewPolicy, Reshare, Role, RoleGrant, Scope};
 
     use super::*;
+    use crate::session::connect::FetchedDocument;
     use crate::testing::document::{TestDocument, key_of, person};
+
+    /// Describes the only proposal of a document.
+    fn listed(document: Document) -> PendingProposal {
+        let place = Place { held: FetchedDocument::unread(document), doors: Vec::new(), names: Names::default() };
+        in_place(&place, TestDocument::mesh().document.mesh().expect("a mesh"), WallTime(0)).remove(0).1
+    }
 
     #[test]
     fn a_permit_for_owners_names_the_policy_that_it_bypasses() {
         let policy = |text: &str| Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text: text.to_owned() });
         for written in ["", "permit (principal, action, resource) when { context.approvals >= 1 };\n"] {
-            let mut tenant = TestDocument::tenant(1);
-            tenant.sign("ann", &policy(written));
-            let proposal = policy(&format!("{written}{}\n", permits::FOR_OWNERS));
-            let said = words(&proposal, Some(tenant.state()), None, &Names::default());
+            let mut tenant = TestDocument::tenant(2);
+            let first = tenant.sign("ann", &policy(written));
+            tenant.sign("bob", &Body::Endorse(first));
+            tenant.sign("ann", &policy(&format!("{written}{}\n", permits::FOR_OWNERS)));
+            let said = listed(tenant.document).words;
             assert_eq!(said.contains("WITHOUT the conditions"), !written.is_empty(), "{said}");
         }
     }
@@ -317,13 +268,11 @@ mod tests {
     fn a_policy_names_the_machines_whose_permits_it_lacks() {
         let policy = |text: String| Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text });
         let [kept, dropped] = ["join:db-1", "join:db-2"].map(|machine| permits::for_one_owner(machine, "ann"));
-        let (mut tenant, mesh) = (TestDocument::tenant(2), TestDocument::mesh());
+        let mut tenant = TestDocument::tenant(2);
         let first = tenant.sign("ann", &policy(format!("{kept}\n{dropped}\n")));
         tenant.sign("bob", &Body::Endorse(first));
-        let id = tenant.sign("ann", &policy(kept));
-        let details =
-            details_in_document(&tenant.document, &id, mesh.document.mesh().expect("a mesh"), &Names::default());
-        let warning = details.json.get("warning").expect("a warning").to_string();
+        tenant.sign("ann", &policy(kept));
+        let warning = listed(tenant.document).details["warning"].to_string();
         assert!(warning.contains("join:db-2") && !warning.contains("join:db-1"), "{warning}");
     }
 
@@ -337,9 +286,16 @@ mod tests {
             let (sharing, spec) =
                 (EpochRef { root, committee: 0, epoch }, CommitteeSpec { threshold, ..present.clone() });
             let reshare = Body::ReshareRoot(Reshare { sharing, spec, recovery: None });
-            words(&reshare, document.tenant(), None, &Names::default()).contains("NO EFFECT")
+            contradicts(document.tenant().expect("a tenant"), &reshare)
         };
         assert_eq!([(0, 4), (1, 4), (0, 3)].map(is_marked), [true, false, false]);
+
+        // A later reshare does not mark a completed one.
+        let mut later = document.tenant().expect("a tenant").clone();
+        let committee = &mut later.roots.get_mut(&root).expect("the root").committees[0];
+        (committee.epoch, committee.spec.threshold) = (2, 4);
+        let sharing = EpochRef { root, committee: 0, epoch: 1 };
+        assert!(!contradicts(&later, &Body::ReshareRoot(Reshare { sharing, spec: present.clone(), recovery: None })));
     }
 
     #[test]
@@ -371,6 +327,10 @@ mod tests {
             let whole = details(&tenant.document, &statement.id(), Some(mesh), &names);
             let shown = details_in_overview((&statement, &proposal.order), &part, mesh, &names);
             let is_everyday = ["effects", "outdated"].iter().all(|key| !whole.json.contains_key(*key));
+            if whole.warnings.iter().any(|warning| matches!(warning, Warning::Rival { .. })) {
+                assert!(InboxExcerpt::limited(&tenant.document).is_err(), "nodes refer to the document");
+                continue;
+            }
             assert_eq!(shown.map(|shown| (shown.lines, shown.json)), is_everyday.then_some((whole.lines, whole.json)));
         }
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use keymesh_advisor::conditions::list::LOCKED_OUT;
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey};
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
@@ -371,8 +372,8 @@ fn without_data(tenant: &PartialState, nodes: &[NodeReport], around: &Surroundin
 fn awaited_nodes(mesh: &Document) -> Vec<String> {
     let Some(state) = mesh.mesh() else { return Vec::new() };
     // An admission with enough operators only waits for the next block.
-    let lacking = state.pending.iter().filter(|proposal| proposal.persons.len() < proposal.required);
-    let cards = lacking.filter_map(|proposal| match mesh.graph().get(&proposal.statement)?.body()? {
+    let lacking = Proposal::all_decisions(mesh).filter(|(proposal, _)| proposal.lacks_endorsements());
+    let cards = lacking.filter_map(|(_, decision)| match decision {
         Body::AdmitNode(card) => Some(card),
         _ => None,
     });

@@ -18,10 +18,14 @@ mod read;
 mod report;
 mod setup;
 mod singly;
+mod team_files;
 mod together;
 
 use std::path::Path;
 
+use keymesh_advisor::assessment::{Assessment, Case};
+use keymesh_advisor::effects::Warning;
+use keymesh_advisor::proposal::list::file_of;
 use keymesh_mesh::state::authority::Rule;
 
 use self::comparison::Comparison;
@@ -29,15 +33,18 @@ use self::difference::Action;
 pub use self::difference::Extras;
 use self::draft::Obstacle;
 pub use self::export::{Exported, export};
-use self::proposals::ProposalState;
+use self::proposals::{Obsolete, ProposalState};
 use self::read::TenantFile;
 pub use self::report::{Applied, State};
 use self::report::{Approvers, Review};
 use crate::error::AdminError;
 use crate::plan::Plan;
+use crate::proposal::closed::ClosedChange;
 use crate::report::outcome::SentReport;
 use crate::session::change_set::BaseState as _;
 use crate::session::env::Env;
+use crate::session::names::principal_names;
+use crate::warning::WarningKind;
 
 /// The steps that bring a tenant to what a file says. Nothing is signed yet.
 #[derive(Debug)]
@@ -67,9 +74,24 @@ impl Difference {
         let draft = comparison.draft.as_ref();
         let with_steps = draft.filter(|draft| !draft.change.steps.is_empty()).zip(present.part.whole_document());
         let has_decisions = draft.is_some_and(|draft| !draft.change.steps.is_empty() || !draft.left_out.is_empty());
+        let names = principal_names(env, present.tenant());
+        let case = with_steps.map(|(draft, document)| Case::of_change(document, &draft.change.steps, &names));
+        let Assessment { mut warnings, effects, .. } = case.map(|case| case.assess(env.now())).unwrap_or_default();
+        // The report has a line for each of these anyway.
+        let is_listed = |id: &_| comparison.proposals.iter().any(|other| other.statement == *id);
+        warnings.retain(|warning| !matches!(warning, Warning::Rival { proposal, .. } if is_listed(proposal)));
+        if let Some((_, document)) = with_steps {
+            let closed = ClosedChange::of_author(document, &signer, &names, env.now()).into_iter();
+            closed
+                .filter(|one| file_of(document, &one.statement) == comparison.scope)
+                .for_each(|one| env.warn(WarningKind::Conflict, one));
+        }
         let review = Review {
             change: None,
-            effects: with_steps.and_then(|(draft, document)| draft.change.effects(document, env.now())),
+            warnings,
+            effects,
+            obsolete: comparison.obsolete(env, &signer),
+            prunes: extras == Extras::Prune,
             effects_hidden: draft.is_none() && comparison.steps.iter().any(|step| step.operation().is_some()),
             not_in_effects: draft.into_iter().flat_map(|draft| draft.left_out.keys().cloned()).collect(),
             approvers: (is_one_change && has_decisions).then(|| Approvers::of(present.tenant())),
@@ -83,7 +105,9 @@ impl Difference {
 
     /// Returns true if [`Difference::apply`] would try to change something.
     pub fn has_operations(&self) -> bool {
-        self.comparison.steps.iter().any(|step| step.operation().is_some()) || self.comparison.has_replaced_proposals()
+        self.comparison.steps.iter().any(|step| step.operation().is_some())
+            || self.comparison.has_replaced_proposals()
+            || !self.review.obsolete.is_empty()
     }
 
     /// Describes the steps without carrying them out.
@@ -104,7 +128,7 @@ impl Difference {
 
     /// Carries out the steps. `agree` can refuse the plan of the change, and that of each step that is taken alone.
     pub fn apply(self, env: &Env, mut agree: impl FnMut(&mut Plan<SentReport>) -> Result<(), AdminError>) -> Applied {
-        let (tenant, review) = (self.comparison.present.tenant().name().clone(), self.review.clone());
+        let (tenant, mut review) = (self.comparison.present.tenant().name().clone(), self.review.clone());
         let (entries, proposals) = if self.is_one_change {
             together::apply(env, self, &mut agree)
         } else {
@@ -116,10 +140,19 @@ impl Difference {
                     proposals.retain(|proposal| proposal.state != ProposalState::Replaced);
                     proposals.extend(withdrawn);
                 }
-                Err(error) => env.progress(format_args!("note: cannot withdraw your earlier change: {error}")),
+                Err(error) => {
+                    env.warn(WarningKind::Conflict, format_args!("cannot withdraw your earlier change: {error}"))
+                }
             }
             (entries, proposals)
         };
+        if let Err(error) = review.obsolete.send(env) {
+            env.warn(
+                WarningKind::Conflict,
+                format_args!("cannot tell approvers which proposals are obsolete: {error}"),
+            );
+            review.obsolete = Obsolete::default();
+        }
         Applied::new(&tenant, entries).with(review, proposals)
     }
 }

@@ -56,6 +56,8 @@ pub enum WarningKind {
     UserData,
     /// A node may be unable to use a destination of its continuous backups.
     Destination,
+    /// A decision can conflict with another one.
+    Conflict,
 }
 
 impl fmt::Display for Warning {

@@ -3,7 +3,8 @@
 //! They follow from two states of the tenant, before and [after](Document::after) the change. Authors, approvers and the console
 //! each compute them from their own copy, so an author cannot hide anything.
 
-mod warnings;
+mod comparison;
+mod warning;
 mod words;
 
 #[cfg(test)]
@@ -20,7 +21,10 @@ use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-pub use self::warnings::Warning;
+pub(crate) use self::comparison::without_preview;
+pub use self::warning::{Harm, Warning};
+#[doc(hidden)]
+pub use self::words::{warning_lines, with_messages};
 use crate::access_changes::{AccessChange, AccessChanges};
 use crate::outlook::ApprovalLogs;
 use crate::paths::key_path;
@@ -36,10 +40,21 @@ pub struct Effects {
     pub gains: Vec<Affected>,
     /// Losses only of requests without a receipt. This concerns services, not volumes.
     pub loses_without_receipt: Vec<Affected>,
+    /// The members of fleets that lose their keys when their terms end.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cannot_renew: Vec<String>,
     #[serde(serialize_with = "words::with_messages")]
     pub warnings: Vec<Warning>,
     /// True if every machine was tried with every key that the change can affect. Owners are always tried with their own keys.
     pub complete: bool,
+}
+
+impl Effects {
+    /// Returns the warnings, and one for each loser.
+    pub(crate) fn all_warnings(&self) -> impl Iterator<Item = Warning> {
+        let later = self.cannot_renew.iter().map(|instance| Warning::CannotRenew { instance: instance.clone() });
+        self.warnings.iter().cloned().chain(self.loses.iter().cloned().map(Warning::LosesKeys)).chain(later)
+    }
 }
 
 /// A machine, or a client of it, with the keys that it gains or loses.
@@ -86,8 +101,9 @@ impl Preview {
         };
         let [loses, gains, loses_without_receipt] =
             [loses, gains, loses_without_receipt].map(|all| all.into_iter().map(affected).collect());
-        let warnings = warnings::between(before.tenant(), &after, &self.steps);
-        Some(Effects { loses, gains, loses_without_receipt, warnings, complete })
+        let warnings = comparison::between(before.tenant(), &after, &self.steps);
+        let cannot_renew = comparison::cannot_renew(before.tenant(), after.tenant(), now);
+        Some(Effects { loses, gains, loses_without_receipt, cannot_renew, warnings, complete })
     }
 }
 

@@ -13,12 +13,15 @@
 //! | Who would have got a key in the past? | [`history`] |
 //! | Did a recorded request end with a key? | [`requests`] |
 //! | Who can enrol in a fleet, and what prevents that? | [`fleets`] |
-//! | What does a proposal change? | [`proposal`] |
+//! | Which proposals wait, what do they contain, and can they still act? | [`proposal`] |
+//! | What does a decision do, and what should its author and approvers know? | [`assessment`] |
 //! | Who gains or loses keys by a change, and what stops working? | [`effects`] |
 //! | What depends on too few admins? | [`trust_basis`] |
 //! | How are concurrent edits of texts merged? | [`materialise`] |
 
 mod access_changes;
+#[doc(hidden)]
+pub mod assessment;
 pub mod conditions;
 pub mod effects;
 pub mod expiry;
@@ -33,6 +36,8 @@ pub mod paths;
 pub mod planner;
 pub mod policy;
 pub mod proposal;
+#[doc(hidden)]
+pub mod published_roots;
 pub mod requests;
 pub mod token_rules;
 pub mod trust_basis;

@@ -6,10 +6,13 @@
 
 mod change;
 mod facts;
+#[doc(hidden)]
+pub mod fate;
 mod fleets;
 mod lines;
 #[doc(hidden)]
-pub mod outdated;
+pub mod list;
+mod objects;
 mod policy;
 mod roots;
 pub mod summary;
@@ -33,10 +36,11 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
+use self::fate::Fates;
 pub use self::lines::{Line, Lines, Mark};
-use self::outdated::Outdated;
 pub use self::policy::PolicyOrder;
-use crate::effects::Preview;
+use crate::assessment::{Case, follows_from_part};
+use crate::effects::Warning;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::token_rules::login_warnings;
@@ -54,15 +58,16 @@ pub struct Details {
     pub json: Map<String, Value>,
     /// The policies that are not compared yet: each one in force, and the proposed one.
     policies: Vec<(String, String)>,
-    /// The steps of a change that are not formatted yet, each with its kind and its summary.
-    steps: Vec<(&'static str, String, Details)>,
-    /// The numbers of the steps that the text leaves out.
-    omitted_steps: BTreeSet<usize>,
-    /// The states of a proposal that are not compared yet, and the time for the comparison.
-    preview: Option<(Preview, WallTime)>,
+    /// All warnings of the assessment.
+    #[doc(hidden)]
+    pub warnings: Vec<Warning>,
+    /// The steps of a change that are not formatted yet.
+    steps: Vec<change::Step>,
+    /// The decisions that are not assessed yet.
+    case: Option<Case>,
 }
 
-// The preview is only read, so a panic cannot leave it half changed. Released programs can rely on these traits.
+// The case is only read, so a panic cannot leave it half changed. Released programs can rely on these traits.
 impl UnwindSafe for Details {}
 impl RefUnwindSafe for Details {}
 
@@ -73,8 +78,15 @@ pub struct GatheredDetails(Details);
 impl GatheredDetails {
     /// Reads everything that a proposal would change. `mesh` provides the nodes' own facts.
     pub fn of(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
-        let (mut details, outdated) = (Details::default(), Outdated::of(document, id));
-        if let Some(outdated) = outdated {
+        Self::among(&Fates::of(document), id, mesh, names)
+    }
+
+    /// Like [`GatheredDetails::of`], for one of many proposals.
+    #[doc(hidden)]
+    pub fn among(fates: &Fates<'_>, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
+        let (mut details, document) = (Details::default(), fates.document);
+        details.case = Some(Case::of_proposal(fates, id, names));
+        if let Some(outdated) = fates.fate(id).outdated() {
             details.warning("outdated", outdated, format!("no command endorses this. It {outdated}"));
         }
         match (document.graph().get(id).and_then(CheckedStatement::body), document.mesh(), document.tenant()) {
@@ -82,33 +94,23 @@ impl GatheredDetails {
             (Some(body), _, Some(tenant)) => {
                 let past = Past { document: Some(document), order: &PolicyOrder::of(document, id) };
                 details.of_tenant(past, id, body, tenant, mesh, names);
-                let steps = document.steps_of(id).into_iter().filter_map(CheckedStatement::body);
-                let single = Some(body).filter(|body| needs_effects(body, tenant) && !document.is_in_effect(id));
-                let decisions: Vec<Body> = steps.chain(single).cloned().collect();
-                // A preview signs the decisions again, so it would beat what an outdated proposal loses to.
-                if outdated.is_none() && !decisions.is_empty() {
-                    // The time of the last block is the same for all approvers.
-                    details.preview = Preview::of(document, decisions).map(|preview| (preview, tenant.last_block));
-                }
             }
             _ => {}
         }
         Self(details)
     }
 
-    /// Leaves a step out of the text, unless it has a warning or undoes a revocation. Returns true if it does. Steps count from 1.
-    #[doc(hidden)]
-    pub fn omit_step(&mut self, number: usize) -> bool {
-        let step = number.checked_sub(1).and_then(|place| self.0.steps.get(place));
-        step.is_some_and(|(.., step)| {
-            ["warning", "undoes_revocation_by"].iter().all(|key| !step.json.contains_key(*key))
-        }) && self.0.omitted_steps.insert(number)
+    /// Compares the policies and states at the time of the last block, and returns all details.
+    pub fn finish(self) -> Details {
+        self.finish_at(WallTime(0))
     }
 
-    /// Compares the policies and states, and returns all details.
-    pub fn finish(mut self) -> Details {
+    /// Like [`GatheredDetails::finish`], at a later time.
+    #[doc(hidden)]
+    pub fn finish_at(mut self, now: WallTime) -> Details {
         self.0.compare_policies();
-        self.0.complete_change();
+        self.0.format_steps();
+        self.0.add_assessment(now);
         self.0
     }
 }
@@ -116,19 +118,6 @@ impl GatheredDetails {
 /// Returns everything that a proposal would change. `mesh` provides the nodes' own facts.
 pub fn details(document: &Document, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Details {
     GatheredDetails::of(document, id, mesh, names).finish()
-}
-
-/// Returns true if a single proposal can lock machines out. Effects need the whole document, so further permits get none.
-fn needs_effects(body: &Body, tenant: &TenantState) -> bool {
-    match body {
-        Body::SetPolicy(new) => {
-            let mut in_force = tenant.policies.get(&new.scope).into_iter().flatten().filter(|head| !head.waits);
-            let added = new.text.strip_prefix(in_force.next().map_or("", |head| head.text.trim_end()));
-            in_force.next().is_some() || added.is_none_or(|added| added.contains("forbid"))
-        }
-        Body::SetFleet(new) => tenant.fleets.contains_key(&new.name),
-        _ => false,
-    }
 }
 
 /// Returns the effect of a change that nothing undoes, or that takes data away.
@@ -194,15 +183,15 @@ pub fn follows_from_overview(body: &Body) -> bool {
 }
 
 /// Like [`details`], without the tenant's document. Returns `None` unless the proposal [follows from the
-/// overview](follows_from_overview), and for a policy that can lock machines out.
+/// overview](follows_from_overview), and its assessment does, too.
 pub fn details_in_overview(
     (proposal, order): (&CheckedStatement, &PolicyOrder),
     tenant: &TenantState,
     mesh: &MeshState,
     names: &Names,
 ) -> Option<Details> {
-    let body = proposal.body().filter(|body| follows_from_overview(body) && !needs_effects(body, tenant))?;
-    let mut details = Details::default();
+    let body = proposal.body().filter(|body| follows_from_overview(body) && follows_from_part(body, tenant))?;
+    let mut details = Details { case: Some(Case::in_part(tenant, body)), ..Details::default() };
     details.of_tenant(Past { document: None, order }, &proposal.id(), body, tenant, Some(mesh), names);
     Some(GatheredDetails(details).finish())
 }
@@ -615,7 +604,7 @@ impl Details {
         self.change("protocol", now.map(|now| now.protocol), Some(new.protocol));
         self.list("credentials", now.map(|now| &now.credentials[..]), &new.credentials, "none", credential);
         if let Some(warnings) = new.login().map(|rule| login_warnings(tenant, rule)).filter(|all| !all.is_empty()) {
-            self.fact("warning", warnings.join(". Also, "));
+            self.json.insert("warning".to_owned(), warnings.join(". Also, ").into());
         }
         self.list("gateways", now.map(|now| &now.gateways[..]), &new.gateways, "none", machine);
         self.list("keys", now.map(|now| &now.keys[..]), &new.keys, "all keys of the keyring", key);
@@ -660,7 +649,7 @@ impl Details {
         let of_kind: Vec<Vec<u8>> = of_kind.map(|(_, known)| known.clone()).collect();
         self.fact("trusted_of_this_kind", of_kind.len());
         if let Some(lockout) = evidence::tdx::Lockout::of(&of_kind, &root.certificate) {
-            self.fact("warning", lockout.to_string());
+            self.json.insert("warning".to_owned(), lockout.to_string().into());
         }
     }
 

@@ -1,6 +1,7 @@
 //! What people changed and proposed in a tenant, in the words of `keymesh pending`.
 
 use keymesh_advisor::names::Names;
+use keymesh_advisor::proposal::fate::Fates;
 use keymesh_advisor::proposal::summary::{describe, name_in};
 use keymesh_advisor::proposal::{GatheredDetails, permanent_effect};
 use keymesh_mesh::state::{Document, MeshState};
@@ -60,8 +61,9 @@ pub fn proposals(
     mesh: Option<&MeshState>,
     names: &Names,
 ) -> Vec<(Change, GatheredDetails)> {
+    let fates = Fates::of(document);
     let describe = |id: &StatementId| {
-        Some((Change::of(document, document.graph().get(id)?, names), GatheredDetails::of(document, id, mesh, names)))
+        Some((Change::of(document, document.graph().get(id)?, names), GatheredDetails::among(&fates, id, mesh, names)))
     };
     ids.iter().filter_map(describe).collect()
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::conditions::is_lost;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, CommitteeSpec};
 use keymesh_wire::ids::StatementId;
@@ -38,7 +39,7 @@ fn committees(document: &Document) -> Vec<CommitteeSpec> {
     let mut all = document.voters();
     let Some(tenant) = document.tenant() else { return all };
     all.extend(tenant.needed_roots().filter(|root| !is_lost(tenant, &root.id)).flat_map(|root| root.specs()));
-    let pending: BTreeSet<StatementId> = tenant.pending.iter().map(|pending| pending.statement).collect();
+    let pending: BTreeSet<StatementId> = Proposal::all(document).map(|proposal| proposal.id()).collect();
     let may_count =
         |statement: &CheckedStatement| pending.contains(&statement.id()) || document.is_in_effect(&statement.id());
     for statement in document.graph().entries().iter().map(|entry| &entry.statement) {

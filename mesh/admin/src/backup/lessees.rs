@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, NodeCard, Placement};
 use keymesh_wire::ids::NodeId;
@@ -17,11 +18,10 @@ pub(super) fn without_leases(document: &Document, cards: &[NodeCard]) -> BTreeSe
     let Some(tenant) = document.tenant() else { return BTreeSet::new() };
     let previous: Vec<&Placement> = tenant.nodes.values().collect();
     // After the restore, the previous nodes are gone, but a placement may still need endorsements.
-    let proposed =
-        tenant.pending.iter().filter_map(|pending| match document.graph().get(&pending.statement)?.body()? {
-            Body::PlaceNode(placement) if !placement.lessee => Some(placement.node),
-            _ => None,
-        });
+    let proposed = Proposal::all_decisions(document).filter_map(|(_, decision)| match decision {
+        Body::PlaceNode(placement) if !placement.lessee => Some(placement.node),
+        _ => None,
+    });
     let excluded = cards.iter().filter(|card| is_excluded(&previous, &card.zone, &card.provider));
     excluded.map(|card| card.node).chain(proposed).collect()
 }

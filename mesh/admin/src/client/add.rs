@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::token_rules::login_warnings;
 use keymesh_wire::body::{Body, ClientOperation, ClientProtocol, Credential, NewClient, Scope};
@@ -186,7 +187,10 @@ fn register(
     for role in roles {
         changes.add(env, &role).map_err(|error| gateways::with_remedy(error, &role, &place.path))?;
     }
-    changes.add(env, &registration)?;
+    changes.leave_to_command(|warning| matches!(warning, Warning::TokenRule { .. }));
+    let unneeded = gateways::unneeded(changes.held.tenant(), &client);
+    let proposal = changes.add(env, &registration)?;
+    gateways::remove_if_agreed(env, &mut changes, &proposal, unneeded)?;
 
     let tenant = changes.held.tenant();
     let scope = Scope::Keyring(client.keyring);

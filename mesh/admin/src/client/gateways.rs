@@ -8,18 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
-use keymesh_wire::ids::{KeyringId, PrincipalId};
+use keymesh_wire::ids::{KeyringId, PrincipalId, StatementId};
 use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::WallTime;
 
 use crate::error::{AdminError, ErrorKind};
+use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::env::Env;
 use crate::session::names::beginning;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::revoked_rights;
+use crate::session::right::Right;
 use crate::session::subject::{self, Named};
 use crate::text::format::list_words;
 use crate::text::ids::short;
@@ -84,18 +85,16 @@ fn instance_of(seen: &[InstanceEntry], agent: &PrincipalId) -> Option<String> {
 
 /// Returns true if the client creates, changes or destroys keys.
 pub fn writes(client: &NewClient) -> bool {
-    client.operations.iter().any(|operation| matches!(operation, ClientOperation::Write | ClientOperation::Destroy))
+    client.operations.iter().any(is_writing)
+}
+
+pub(crate) fn is_writing(operation: &ClientOperation) -> bool {
+    matches!(operation, ClientOperation::Write | ClientOperation::Destroy)
 }
 
 /// Returns the name of a role that was assigned for clients.
-fn role_name(agent: &PrincipalId) -> String {
+pub(crate) fn role_name(agent: &PrincipalId) -> String {
     format!("gateway-{}", agent.short())
-}
-
-/// Returns true if a registration assigned this role.
-pub fn is_assigned(grant: &GrantedRole) -> bool {
-    (grant.role, &grant.name) == (Role::KeyMaker, &role_name(&grant.principal))
-        && matches!(grant.scope, Scope::Keyring(_))
 }
 
 /// Returns the statements that let the gateways of a client create keys, as far as they may not yet.
@@ -163,6 +162,32 @@ pub fn removals(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
     gateways.map(|agent| Body::RevokeGrant(removal(agent))).collect()
 }
 
+/// Returns the present registration that `new` replaces, with only those gateways that would no longer write for it.
+pub(crate) fn replaced(tenant: &PartialState, new: &NewClient) -> Option<NewClient> {
+    let mut old = tenant.client(&new.keyring, &new.name)?.new.clone();
+    old.gateways.retain(|agent| !writes(new) || !new.gateways.contains(agent));
+    Some(old)
+}
+
+/// Returns the statements that remove the roles that no client needs once this registration is in effect.
+pub(crate) fn unneeded(tenant: &PartialState, new: &NewClient) -> Vec<Body> {
+    replaced(tenant, new).map(|old| removals(tenant, &old)).unwrap_or_default()
+}
+
+/// Signs these removals if the set completes the registration. They act at once, so an earlier signature would stop the client.
+pub(crate) fn remove_if_agreed<G: BaseState>(
+    env: &Env,
+    changes: &mut ChangeSet<G>,
+    registration: &StatementId,
+    mut removals: Vec<Body>,
+) -> Result<(), AdminError> {
+    let (tenant, signer) = (changes.held.tenant(), changes.signer.principal());
+    let is_agreed =
+        changes.unsent().any(|one| one.id() == *registration && changes.held.status(one).missing_endorsements() == 0);
+    removals.retain(|removal| is_agreed && Right::to(tenant, removal).is_held(tenant, &signer));
+    removals.iter().try_for_each(|removal| changes.add(env, removal).map(drop))
+}
+
 fn clients_in<'t>(tenant: &'t PartialState, keyring: &KeyringId) -> impl Iterator<Item = &'t NewClient> {
     tenant.loaded_clients().get(keyring).into_iter().flat_map(|clients| clients.values().map(|client| &client.new))
 }
@@ -173,7 +198,7 @@ mod tests {
     use std::sync::Arc;
 
     use keymesh_client::platform::System;
-    use keymesh_mesh::state::tenant::Client;
+    use keymesh_mesh::state::tenant::{Client, GrantedRole};
     use keymesh_wire::body::ClientProtocol;
     use keymesh_wire::entries::RevokedRight;
     use keymesh_wire::ids::{BlobHash, MeshId, StatementId, TenantId};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::custody::succession::{ExaminedClaim, MAX_GAP, ReportTally, examine, member};
 use keymesh_mesh::state::tenant::Claim;
 use keymesh_mesh::state::{Document, TenantState};
@@ -154,9 +155,8 @@ pub(super) fn all(
     }
     all.extend(tenant.keys_needed_again().filter_map(|key| known.of_needed(key)));
     let mut unrequested = Vec::new();
-    for proposal in tenant.pending.iter().map(|pending| pending.statement) {
-        let steps = document.steps_of(&proposal).into_iter().chain(document.graph().get(&proposal));
-        for body in steps.filter_map(|statement| statement.body()) {
+    for (proposal, decisions) in Proposal::all(document).map(|proposal| (proposal.id(), proposal.decisions())) {
+        for body in decisions {
             let covered = all.iter_mut().filter(|request| request.is_covered_by(body, document));
             if covered.map(|request| request.proposal = Some(proposal)).count() == 0
                 && let Body::SetOwner(OwnerChange { key, owner: Some(next) }) = body

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::expiry::Stage;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::snp::{Family, Firmware};
@@ -262,6 +263,7 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
     if new.is_empty() {
         return Ok(Plan::done(OneOf::Other(AlreadyTrusted::new(trust))));
     }
+    changes.leave_to_command(|warning| matches!(warning, Warning::StricterRatings { .. }));
     for body in &new {
         changes.add(env, body)?;
     }

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::fleets::{Obstacle, PRICE_OF_INHERITANCE, root_kind, rule_in_words, who_can_enrol};
-use keymesh_advisor::proposal::outdated::{Outdated, is_outdated};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Inheritance, Issuer, NewFleet, Transfer};
@@ -24,7 +24,7 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::final_rights::{ensure_final_rights, needs_upgrade, settled_document};
 use crate::session::names;
-use crate::session::partial_tenant::excerpts::Undecided;
+use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::format::count;
 use crate::text::ids::short;
@@ -111,20 +111,16 @@ impl Checked {
         if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
             return Err(needs_upgrade(part.tenant()));
         }
-        let (in_force, mut undecided) = (InForce::of(excerpts::whole(part.tenant())?, &name), part.undecided()?);
-        undecided.proposals.retain(|one| {
-            part.whole_document().is_none_or(|document| {
-                !is_outdated(document, &one.statement) && Outdated::of(document, &one.statement.id()).is_none()
-            })
-        });
+        let (in_force, undecided) = (InForce::of(excerpts::whole(part.tenant())?, &name), part.undecided()?);
         let mut changes = ChangeSet::on_part(env, part)?;
+        changes.leave_to_command(|warning| matches!(warning, Warning::FleetClosed { .. }));
         let (keyring, created) = keyring(env, &mut changes, &in_force, options)?;
         let tenant = excerpts::whole(changes.held.confirmed_tenant(env)?)?;
         let new = in_force.changed(tenant, options, keyring)?;
         ensure_known_issuer(tenant, &undecided, &new)?;
         ensure_no_rival(tenant, &undecided, &new)?;
         let mut notes = Vec::from_iter(created.map(|path| format!("note: {path} is a new quorum keyring")));
-        notes.extend(other_proposals(&undecided, &new, &changes.signer.principal())?);
+        ensure_nothing_undone(&undecided, &new, &changes.signer.principal())?;
         notes.extend(missing_trust(tenant, &undecided, &new));
         notes.extend(in_force.unaffected_members(&new));
         Ok(Self { changes, in_force, new, notes })
@@ -217,27 +213,20 @@ fn ensure_no_rival(tenant: &TenantState, undecided: &Undecided, new: &NewFleet) 
     })
 }
 
-/// Warns of other proposals for the fleet.
-///
-/// # Errors
-/// If the user supports one, because this command would silently undo it.
-fn other_proposals(undecided: &Undecided, new: &NewFleet, me: &PrincipalId) -> Result<Vec<String>, AdminError> {
-    let others = proposed(undecided).filter(|(_, other)| other.name == new.name && *other != new);
-    let notes =
-        others.map(|(proposal, _)| {
-            let (pending, id) = (&proposal.pending, short(&proposal.pending.statement));
-            let what = format!("another definition of fleet {} is pending ({id})", new.name);
-            match pending.persons.contains(me) {
-                _ if pending.persons.len() >= pending.required => Err(AdminError::usage(what)
-                    .hint("repeat this when enough nodes have confirmed it; see `keymesh status`")),
-                true => Err(AdminError::usage(what)
-                    .hint(format!("wait for the other admins, or run: keymesh pending withdraw {id}"))),
-                false => Ok(format!(
-                    "WARNING: {what}, and this command does not agree to it; compare them with `keymesh pending`"
-                )),
+/// Returns an error if a definition would silently undo one that the user supports, or on which the admins have agreed.
+fn ensure_nothing_undone(undecided: &Undecided, new: &NewFleet, me: &PrincipalId) -> Result<(), AdminError> {
+    let mut others = proposed(undecided).filter(|(_, other)| other.name == new.name && *other != new);
+    others.try_for_each(|(VerifiedProposal { pending, .. }, _)| {
+        let id = short(&pending.statement);
+        let error = AdminError::usage(format!("another definition of fleet {} is pending ({id})", new.name));
+        match pending.persons.contains(me) {
+            _ if pending.persons.len() >= pending.required => {
+                Err(error.hint("repeat this when enough nodes have confirmed it; see `keymesh status`"))
             }
-        });
-    notes.collect()
+            true => Err(error.hint(format!("wait for the other admins, or run: keymesh pending withdraw {id}"))),
+            false => Ok(()),
+        }
+    })
 }
 
 /// Describes what else the fleet's machines need.
@@ -265,7 +254,7 @@ fn missing_trust(tenant: &TenantState, undecided: &Undecided, new: &NewFleet) ->
 }
 
 fn proposed_trust(undecided: &Undecided) -> impl Iterator<Item = &EvidenceRoot> {
-    undecided.proposals.iter().filter_map(|proposal| match proposal.statement.body()? {
+    undecided.decisions().filter_map(|(_, decision)| match decision {
         Body::TrustEvidence(root) => Some(root),
         _ => None,
     })

@@ -2,8 +2,7 @@
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::NamedValues;
-use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher, launcher_of_fleet};
-use keymesh_wire::name;
+use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher};
 
 use super::definition::{FleetOptions, InForce};
 use crate::error::{AdminError, ErrorKind};
@@ -15,22 +14,6 @@ use crate::session::partial_tenant::PartialTenant;
 use crate::text::format::count;
 use crate::text::names::scope_path;
 
-/// Returns the line that lets each member of a fleet get all keys.
-fn shared(fleet: &str) -> String {
-    let launcher = launcher_of_fleet(fleet);
-    format!(
-        "permit (principal, action == Action::\"release\", resource) when {{ context.launched_by == {launcher:?} }};"
-    )
-}
-
-/// Returns the fleet of a line that `--shared` wrote and that no one has changed.
-pub(crate) fn sharing_fleet(line: &str) -> Option<String> {
-    let [launcher] = permits::values_in(line, ["launched_by"])?;
-    fleet_of_launcher(&launcher)
-        .filter(|fleet| name::is_valid(fleet) && shared(fleet) == line.trim())
-        .map(str::to_owned)
-}
-
 /// Returns true if a rule of a policy compares the launcher with this fleet.
 fn names_fleet(policy: &str, fleet: &str) -> bool {
     NamedValues::of(policy).of_attribute("launched_by").any(|launcher| fleet_of_launcher(launcher) == Some(fleet))
@@ -38,7 +21,7 @@ fn names_fleet(policy: &str, fleet: &str) -> bool {
 
 /// Returns true if a line of `--shared` gives each member all keys of the fleet's keyring.
 pub(super) fn is_shared(tenant: &PartialState, fleet: &NewFleet) -> bool {
-    !policies_around(tenant, fleet, &|text| permits::has_line(text, &shared(&fleet.name))).is_empty()
+    !policies_around(tenant, fleet, &|text| permits::has_line(text, &permits::for_fleet(&fleet.name))).is_empty()
 }
 
 /// Returns the scopes around the fleet's keyring whose policy passes a test.
@@ -55,7 +38,7 @@ pub(super) fn for_fleet(
     (in_force, new): (&InForce, &NewFleet),
     options: &FleetOptions,
 ) -> Result<OwnersPermit, AdminError> {
-    let (tenant, scope, line) = (part.tenant(), Scope::Keyring(new.keyring), shared(&new.name));
+    let (tenant, scope, line) = (part.tenant(), Scope::Keyring(new.keyring), permits::for_fleet(&new.name));
     let scopes_with = |test: &dyn Fn(&str) -> bool| policies_around(tenant, new, test);
     let unchanged = |note: Option<String>| Ok(OwnersPermit { policy: None, warnings: Vec::from_iter(note) });
     let path = scope_path(tenant, &scope);
@@ -76,18 +59,14 @@ pub(super) fn for_fleet(
         };
     }
     let keys = count(tenant.loaded_keys().values().filter(|key| key.keyring == new.keyring).count(), "key");
-    let mut warnings =
+    let warnings =
         vec![format!("WARNING: each member can get all present and future keys of {path}, which has {keys} now")];
     let written = scopes_with(&permits::has_other_rules);
-    if !written.is_empty() {
-        let written = owners::paths(tenant, &written);
-        if !options.permit {
-            return Err(AdminError::new(ErrorKind::Policy, format!("a person wrote the policy of {written}")).hint(
-                "permit the fleet there instead of --shared, or pass --permit to let its members bypass the conditions",
-            ));
-        }
-        warnings
-            .push(format!("WARNING: members bypass the conditions of the permits of {written}; forbids still apply"));
+    if !written.is_empty() && !options.permit {
+        let what = format!("a person wrote the policy of {}", owners::paths(tenant, &written));
+        return Err(AdminError::new(ErrorKind::Policy, what).hint(
+            "permit the fleet there instead of --shared, or pass --permit to let its members bypass the conditions",
+        ));
     }
     Ok(OwnersPermit { policy: Some(extend::with_permits(part, scope, &[line])?), warnings })
 }
@@ -98,7 +77,7 @@ mod tests {
 
     #[test]
     fn only_rules_name_a_fleet() {
-        assert!(names_fleet(&shared("web"), "web") && !names_fleet(&shared("web-2"), "web"));
-        assert!(!names_fleet(&format!("// {}\n{}", shared("web"), permits::FOR_OWNERS), "web"));
+        assert!(names_fleet(&permits::for_fleet("web"), "web") && !names_fleet(&permits::for_fleet("web-2"), "web"));
+        assert!(!names_fleet(&format!("// {}\n{}", permits::for_fleet("web"), permits::FOR_OWNERS), "web"));
     }
 }

@@ -179,6 +179,7 @@ fn list_clauses(clauses: &[String]) -> String {
 mod tests {
     use keymesh_snapshots::assert_snapshot;
     use keymesh_wire::body::{EvidenceRoot, NewPolicy, NewRoles, Quota, Role, Scope};
+    use keymesh_wire::time::WallTime;
 
     use super::super::Inbox;
     use super::super::approve::{Choice, named};
@@ -194,7 +195,8 @@ mod tests {
     fn inbox_of_bob(tenant: TestDocument, mesh: &TestDocument) -> Inbox {
         let names = Names::of_admins(&tenant.state().admins);
         let place = Place { held: FetchedDocument::unread(tenant.document), doors: Vec::new(), names };
-        let mut inbox = Inbox::of_place(&place, mesh.document.mesh().expect("a mesh"), &key_of("bob").principal());
+        let mut inbox =
+            Inbox::of_place(&place, mesh.document.mesh().expect("a mesh"), &key_of("bob").principal(), WallTime(0));
         connect(&mut inbox.proposals);
         inbox
     }

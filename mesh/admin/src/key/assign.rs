@@ -1,5 +1,6 @@
 //! Gives an existing key to another owner, for example to the machine that got a disk or its snapshot.
 
+use keymesh_advisor::effects::warning_lines;
 use keymesh_advisor::words;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::state::TenantState;
@@ -60,9 +61,6 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
              rotate` replaces. To try a snapshot, use `keymesh key lend` instead."
         )
     });
-    let tenant = excerpts::whole(part.tenant())?;
-    let keeps = previous.and_then(|previous| owners::kept_by(tenant, &key, previous, env.now()));
-    warnings.extend(keeps.clone());
     let facts = json!({"key": key, "owner": owner, "previous_owner": known.owner});
     // A key without an owner can have an assignment that waits for a block, which only a later one overrides.
     let is_done = owner.is_some() && known.owner.as_deref() == owner.as_ref();
@@ -74,11 +72,14 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     let ring = keyring_path(part.tenant(), &known.keyring);
     let permits = policy.is_some().then(|| format!("  this adds the permit for owners to the policy of {ring}"));
     let mut changes = ChangeSet::on_part(env, part)?;
+    changes.leave_to_command(|_| true);
     let assignment = (!is_done).then(|| Body::SetOwner(OwnerChange { key, owner: owner.clone() }));
     for body in assignment.into_iter().chain(policy.map(Body::SetPolicy)) {
         changes.add(env, &body)?;
     }
-    Ok(Draft::of(env, changes).warn(loses.into_iter().chain(keeps).collect()).then(move |env, changes| {
+    let assessed = warning_lines(changes.warnings()).texts();
+    warnings.extend(assessed.clone());
+    Ok(Draft::of(env, changes).warn(loses.into_iter().chain(assessed).collect()).then(move |env, changes| {
         let sent = changes.send(env, NodeSelection::All)?;
         let now = sent.held.tenant().loaded_keys().get(&key).and_then(|key| key.owner.as_deref());
         if sent.is_effective() && now != owner.as_ref() {

@@ -9,6 +9,7 @@ mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_entries::revocations::effective_since;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Claim, Key};
@@ -225,7 +226,8 @@ impl<'t> Doubts<'t> {
         }
         let assigned = document.graph().entries().iter().map(|entry| &entry.statement).filter_map(|statement| {
             let Body::SetOwner(change) = statement.body()? else { return None };
-            let is_pending = tenant.pending.iter().any(|pending| pending.statement == statement.id());
+            let is_pending =
+                Proposal::find(document, &document.change_with(&statement.id()).unwrap_or(statement.id())).is_some();
             (is_pending || statement.time() > cutoff).then_some(change.key)
         });
         let former =

@@ -75,18 +75,24 @@ pub fn read(env: &Env, machine: Option<&str>, key: Option<&str>) -> Result<WhyRe
     let (mesh, nodes) = query_nodes(env)?;
     excerpts::read(env, None, |mut part| {
         let service = Service::new(env, mesh, &nodes, part.tenant().id());
-        report(env, &mut part, &service, machine, key)
+        let undecided = part.undecided()?;
+        let report = report(env, &mut part, &undecided, &service, machine, key)?;
+        // A waiting step may end the refusal. Steps need the whole document, so they are read only then.
+        if report.is_bad() {
+            undecided.with_steps()?;
+        }
+        Ok(report)
     })
 }
 
 fn report(
     env: &Env,
     part: &mut PartialTenant,
+    undecided: &Undecided,
     service: &Service<'_>,
     named: Option<&str>,
     key: Option<&str>,
 ) -> Result<WhyReport, AdminError> {
-    let undecided = part.undecided()?;
     let (tenant, names) = (part.tenant().id(), undecided.with_former(principal_names(env, part.tenant())));
     let query = AuditQuery {
         tenant: Some(tenant),
@@ -105,14 +111,13 @@ fn report(
     refusals.retain(|record| record.instance.is_some() || record.kind == AuditKind::Enrolment || is_stranger(record));
     refusals.sort_by_key(|record| record.time);
     let instance = match named {
-        Some(text) => Some(find(part, &undecided, &refusals, text)?),
+        Some(text) => Some(find(part, undecided, &refusals, text)?),
         None => refusals.last().and_then(|record| record.instance.clone()),
     };
     let machine = instance.as_ref().map(|id| part.machine(id)).transpose()?;
     let revocation = machine.as_ref().and_then(MachineExcerpt::first_revocation);
     let mut obstacle = Obstacle::of(revocation, &names, instance.as_deref(), &refusals);
-    let pending =
-        machine.iter().flat_map(|machine| pending::about(machine, part.tenant(), &undecided.proposals)).collect();
+    let pending = machine.iter().flat_map(|machine| pending::about(machine, part.tenant(), undecided)).collect();
     if let Some(machine) = machine.as_ref().filter(|machine| machine.revocation.is_none())
         && let Some(holder) =
             machine.holders.iter().find(|holder| holder.revocation.as_ref().is_some_and(|one| one.fleet.is_none()))

@@ -1,7 +1,6 @@
 //! Adds permits to a policy, without losing or reviving the permits of parallel commands.
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_advisor::proposal::outdated::Outdated;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, NewPolicy, Scope};
@@ -21,7 +20,7 @@ use crate::text::names::scope_path;
 /// If the policy is full, is in another conflict, or would replace a proposal; [`excerpts::insufficient`].
 pub fn with_permits(part: &mut PartialTenant, scope: Scope, lines: &[String]) -> Result<NewPolicy, AdminError> {
     // Teams see no proposals.
-    let undecided = part.shows_everything().then(|| part.undecided()).transpose()?;
+    let undecided = part.shows_everything().then(|| part.undecided()?.with_steps()).transpose()?;
     if undecided.is_some() {
         // This marks the policies that wait for a block. In the other order, a block between both reads would hide a policy.
         part.policies()?;
@@ -75,18 +74,9 @@ fn merged(document: &Document, tenant: &PartialState, scope: Scope) -> String {
 
 /// Returns an error if a policy would replace a proposed text that it does not contain.
 fn ensure_unrivalled(part: &PartialTenant, undecided: &Undecided, new: &NewPolicy) -> Result<(), AdminError> {
-    let (tenant, document) = (part.tenant(), part.whole_document());
-    if document.is_none() && undecided.proposals.iter().any(|one| one.pending.is_change()) {
-        return Err(excerpts::insufficient());
-    }
-    let differs = |body: &Body| matches!(body, Body::SetPolicy(other) if other.scope == new.scope && comparable(&other.text) != comparable(&new.text));
-    let rival = undecided.proposals.iter().find(|one| {
-        let steps = document.into_iter().flat_map(|document| document.steps_of(&one.pending.statement));
-        steps.chain([&one.statement]).filter_map(|decision| decision.body()).any(differs)
-            && document.is_none_or(|document| Outdated::of(document, &one.pending.statement).is_none())
-    });
-    let Some(proposal) = rival else { return Ok(()) };
-    let (path, id) = (scope_path(tenant, &new.scope), short(&proposal.pending.statement));
+    let differs = |other: &NewPolicy| other.scope == new.scope && comparable(&other.text) != comparable(&new.text);
+    let Some((proposal, _)) = undecided.policies().find(|(_, other)| differs(other)) else { return Ok(()) };
+    let (path, id) = (scope_path(part.tenant(), &new.scope), short(&proposal.pending.statement));
     if proposal.pending.persons.len() >= proposal.pending.required {
         let what = format!("another policy for {path} waits until enough nodes confirm it");
         return Err(AdminError::new(ErrorKind::Policy, what).hint("see `keymesh status`, and repeat this afterwards"));

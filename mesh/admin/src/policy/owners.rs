@@ -9,20 +9,18 @@ use keymesh_mesh::policy::facts::OWNS;
 use keymesh_mesh::policy::{PolicyRequest, evaluate};
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{DocumentState, TenantState};
-use keymesh_wire::body::{InstanceFacts, NewPolicy, Owner, Scope};
+use keymesh_wire::body::{InstanceFacts, NewPolicy, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId};
-use keymesh_wire::time::WallTime;
 
 use super::evaluation_context::EvaluationContext;
 use super::extend;
-use super::prospect::Candidate;
 use super::test::{APPROVALS, made_up_key};
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::permits::{self, FOR_OWNERS};
 use crate::session::env::Env;
 use crate::session::final_rights::needs_upgrade;
 use crate::session::partial_tenant::PartialTenant;
-use crate::text::format::{list_words, printable};
+use crate::text::format::list_words;
 use crate::text::names::{key_path, scope_path};
 
 /// The id under which policies are evaluated for a key that does not exist yet.
@@ -33,7 +31,7 @@ const FUTURE_KEY: KeyId = KeyId::from_bytes([0; 32]);
 pub struct OwnersPermit {
     /// The policy to propose, unless one in force has a permit for owners.
     pub policy: Option<NewPolicy>,
-    /// Lines for the user: about wider permits, and about conditions that apply or are bypassed.
+    /// Lines for the user: about wider permits, and about conditions that apply.
     pub warnings: Vec<String>,
 }
 
@@ -80,7 +78,6 @@ pub fn ensure_permit(
             "add one that requires context.owns, or make an exception from its conditions in {path}: pass --permit"
         )));
     }
-    warnings.extend(bypassed(tenant, &scope, &written));
     Ok(OwnersPermit { policy: Some(extend::with_permits(part, scope, &[FOR_OWNERS.to_owned()])?), warnings })
 }
 
@@ -88,39 +85,6 @@ pub fn ensure_permit(
 pub fn has_permit(tenant: &TenantState, place: &Scope) -> bool {
     let mut around = tenant.policies.iter().filter(|(scope, _)| tenant.covers(scope, place));
     around.any(|(_, heads)| heads.iter().all(|head| permits::has_line(&head.text, FOR_OWNERS)))
-}
-
-/// Warns that the permit for the owners in a keyring bypasses the policies that users have `written`.
-pub(crate) fn bypassed(tenant: &PartialState, keyring: &Scope, written: &[Scope]) -> Option<String> {
-    (!written.is_empty()).then(|| {
-        format!(
-            "WARNING: all present and future owners of keys in {} bypass the conditions of the permits of {}; forbids still apply",
-            scope_path(tenant, keyring),
-            paths(tenant, written)
-        )
-    })
-}
-
-/// Warns if the policies give a key to its `previous` owner even after an assignment.
-pub(crate) fn kept_by(tenant: &TenantState, key: &KeyId, previous: &Owner, now: WallTime) -> Option<String> {
-    let facts = match tenant.enrolment(&previous.instance) {
-        Some(enrolment) => {
-            let mut claims = enrolment.holders.values();
-            claims.find(|claim| tenant.denial_of(&claim.agent, &previous.instance).is_none())?.facts.clone()
-        }
-        None => Candidate::new(&previous.instance, &previous.launcher, now).facts,
-    };
-    let context = EvaluationContext::of_state(&Arc::new(DocumentState::Tenant(tenant.clone())), now);
-    let is_permitted = context.ask(key, &facts, |scopes, request| {
-        evaluate(scopes, &PolicyRequest { is_owner: false, receipt: true, approvals: APPROVALS, ..*request }).allowed
-    });
-    let (instance, path) = (&previous.instance, key_path(tenant, key));
-    is_permitted?.then(|| {
-        printable(&format!(
-            "WARNING: a permit lets {instance} get {path} without owning it. To end that, change the permit (keymesh policy \
-             show), or revoke the machine, which then gets none of its keys"
-        ))
-    })
 }
 
 /// Names these scopes.

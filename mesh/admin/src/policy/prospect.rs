@@ -1,9 +1,8 @@
 //! Evaluates policies for a machine that may not have enrolled yet.
 
+use keymesh_advisor::assessment::expected_facts;
 use keymesh_advisor::policy::draft::Draft;
-use keymesh_advisor::policy::review::other_facts;
 use keymesh_mesh::evidence::forms::parts;
-use keymesh_mesh::evidence::join;
 use keymesh_mesh::policy::{PolicyRequest, evaluate};
 use keymesh_wire::body::InstanceFacts;
 use keymesh_wire::ids::KeyId;
@@ -43,15 +42,8 @@ impl Candidate {
 
     /// Returns a machine that is going to enrol with a ticket of this launcher.
     pub fn new(instance: &str, launcher: &str, now: WallTime) -> Self {
-        let mut facts =
-            InstanceFacts { instance: instance.to_owned(), launched_by: launcher.to_owned(), ..other_facts() };
-        if let Some((provider, account, _)) = parts(instance) {
-            (facts.provider, facts.account, facts.pending) = (provider.to_owned(), account.to_owned(), now);
-            return Self { facts, is_assigned: false, unknown: &UNKNOWN };
-        }
-        (facts.provider, facts.zone) = (join::PROVIDER.to_owned(), join::PROVIDER.to_owned());
-        (facts.account, facts.region, facts.image) = Default::default();
-        Self { facts, is_assigned: false, unknown: &UNKNOWN[4..] }
+        let unknown = if parts(instance).is_some() { &UNKNOWN[..] } else { &UNKNOWN[4..] };
+        Self { facts: expected_facts(instance, launcher, now), is_assigned: false, unknown }
     }
 
     /// Evaluates the policies of a key, with a draft instead of the one in its scope.

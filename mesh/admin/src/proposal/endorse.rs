@@ -2,24 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::proposal::outdated::{Outdated, is_outdated, is_overtaken};
+use keymesh_advisor::effects::Warning;
+use keymesh_advisor::proposal::GatheredDetails;
+use keymesh_advisor::proposal::fate::{Closed, Fate, Fates, Outdated, contradicts};
 use keymesh_advisor::proposal::summary::describe;
 use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_wire::body::{Body, KeyState};
+use keymesh_wire::body::{Body, EvidenceKind};
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::WallTime;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use super::{details_in_document, in_part, not_pending};
+use super::{in_part, not_pending, with_source};
+use crate::client::gateways;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
-use crate::policy::owners;
 use crate::report::outcome::{PROVISIONAL, SentReport, StatementStatus};
 use crate::report::pending::{PendingProposal, lost_right_words};
 use crate::session::abandoned_restores;
@@ -34,9 +35,10 @@ use crate::tenant::displace::ensure_endorsable;
 use crate::text::Render;
 use crate::text::format::printable;
 use crate::text::ids::short;
-use crate::text::names::{Names, key_path};
+use crate::text::names::Names;
 use crate::text::view::View;
-use crate::{admins, disk, impact};
+use crate::warning::WarningKind;
+use crate::{disk, impact};
 
 /// A proposal to endorse, with the details that were shown.
 type Endorsed = (StatementId, Map<String, Value>);
@@ -56,11 +58,11 @@ fn endorse_in_documents(
     let me = env.signer()?.principal();
     let places = Places::read(env)?;
     let targets = targets(&places, texts, &me)?;
-    let (mesh, mut acts) = (places.mesh().clone(), Vec::new());
+    let (mesh, mut acts, mut warnings) = (places.mesh().clone(), Vec::new(), BTreeMap::new());
     for place in places.read {
-        let chosen = place.pending().iter().filter(|pending| targets.contains(&pending.statement));
+        let chosen = place.proposals().map(|one| one.support).filter(|pending| targets.contains(&pending.statement));
         chosen.into_iter().try_for_each(|chosen| ensure_intended(chosen, place.admins(), &place.names, by, &me))?;
-        let waiting = place.pending().iter().filter(|pending| !pending.persons.contains(&me));
+        let waiting = place.proposals().map(|one| one.support).filter(|pending| !pending.persons.contains(&me));
         // A decision that too few current admins support can be endorsed, too, although it is in effect.
         let weak = trust_bases(&place.held.document).into_iter();
         let weak = weak.filter(|weak| weak.can_gain() && !weak.present.contains(&me)).map(|weak| weak.statement);
@@ -71,11 +73,13 @@ fn endorse_in_documents(
         if mine.is_empty() {
             continue;
         }
-        let document = &place.held.document;
+        let (document, fates) = (place.document(), Fates::of(place.document()));
         let show = |id: &StatementId| {
-            let mut details = details_in_document(document, id, &mesh, &place.names);
-            let effect = document.graph().get(id).and_then(CheckedStatement::body).and_then(impact::permanent_effect);
-            details.lines.extend(effect.map(str::to_owned));
+            let body = document.graph().get(id).and_then(CheckedStatement::body);
+            let mut details =
+                with_source(GatheredDetails::among(&fates, id, Some(&mesh), &place.names).finish_at(env.now()), body);
+            details.lines.extend(body.and_then(impact::permanent_effect).map(str::to_owned));
+            warnings.insert(*id, std::mem::take(&mut details.warnings));
             announce(env, seen, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
             (*id, details.json)
         };
@@ -89,7 +93,7 @@ fn endorse_in_documents(
         for (target, _) in mine.iter() {
             // The earlier endorsements of this command count, too.
             if let Some((proposal, outdated)) =
-                changes.held.find(target).zip(Outdated::of(&changes.held.document, target))
+                changes.held.find(target).zip(why_refused(&changes.held.document, target))
             {
                 refusals.insert(*target, refusal(proposal, outdated));
                 continue;
@@ -97,17 +101,20 @@ fn endorse_in_documents(
             ensure_endorsable(env, &changes.held.document, target)?;
             ensure_not_abandoned(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
-            losses.extend(body.into_iter().flat_map(|body| admins::warn_of_revival(env, &changes.held.document, body)));
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
-            notes.extend(warn_of_outdated_destruction(&changes.held.document, target));
-            notes.extend(warn_of_need(&changes.held.document, target));
-            notes.extend(warn_of_conflict(&changes.held.document, target));
-            notes.extend(warn_of_kept_key(&changes.held.document, target, env.now()));
-            notes.extend(
-                body.zip(changes.held.document.tenant())
-                    .and_then(|(body, tenant)| impact::of_present_owner(tenant, body, env.now())),
-            );
+            for warning in warnings[target].iter().filter(|warning| warning.needs_consent()) {
+                notes.push(printable(&format!("WARNING: {}: {warning}", short(target))));
+                // Released scripts find this one among the command's warnings.
+                if matches!(warning, Warning::SignatureRevives { .. }) {
+                    env.note_warning(WarningKind::WiderAccess, warning);
+                }
+            }
+            let unneeded = match body {
+                Some(Body::AddClient(new)) => Some(gateways::unneeded(changes.held.tenant(), new)),
+                _ => None,
+            };
             changes.add(env, &Body::Endorse(*target))?;
+            unneeded.map_or(Ok(()), |roles| gateways::remove_if_agreed(env, changes, target, roles))?;
         }
         mine.retain(|(id, _)| !refusals.contains_key(id));
     }
@@ -205,19 +212,47 @@ fn restores_admin(body: &Body) -> bool {
     matches!(body, Body::AddAdmin(_) | Body::LiftSuspension(_))
 }
 
+/// Returns the reason not to endorse a proposal. Of the decisions in effect, only a reshare that lost its epoch has one.
+fn why_refused(document: &Document, id: &StatementId) -> Option<Outdated> {
+    match (Fate::of(document, id), document.graph().get(id)?.body()?) {
+        (Fate::Overridden, Body::ReshareRoot(_)) => Some(Outdated::Overtaken),
+        (fate, _) => fate.outdated(),
+    }
+}
+
 /// Returns the error for an outdated proposal.
 pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated) -> AdminError {
     let (id, body) = (short(&proposal.id()), proposal.body());
     // Released scripts know this status for these.
     let is_usage = outdated == Outdated::Overtaken || body.is_some_and(restores_admin);
     let what = format!("{id} was not endorsed: it {outdated}");
-    let command = match body {
-        Some(Body::ProposeChange(change)) if change.file.is_some() => "`keymesh apply`",
-        _ => "its command",
+    let again = match body {
+        _ if matches!(outdated, Outdated::Fulfilled { .. }) => String::new(),
+        body => format!(
+            ", and repeats {} if that is still wanted",
+            body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}`"))
+        ),
     };
     let error = if is_usage { AdminError::usage(what) } else { AdminError::new(ErrorKind::Overtaken, what) };
-    error
-        .hint(format!("its author runs `keymesh pending withdraw {id}`, and repeats {command} if that is still wanted"))
+    error.hint(format!("its author runs `keymesh pending withdraw {id}`{again}"))
+}
+
+/// Returns the command that makes a proposal, unless several commands can.
+fn command_of(proposal: &Body) -> Option<&'static str> {
+    Some(match proposal {
+        Body::ProposeChange(change) => change.file.map(|_| "apply")?,
+        Body::SetFleet(_) | Body::SetInheritance(_) => "fleet add",
+        Body::SetQuota(_) => "namespace quota",
+        Body::SetOwner(_) => "key assign",
+        Body::LendKey(_) => "key lend",
+        Body::AddClient(_) => "client add",
+        Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_) => "role grant",
+        Body::TrustEvidence(root) if root.kind == EvidenceKind::OidcToken => "issuer trust",
+        Body::TrustEvidence(_) => "evidence trust",
+        Body::ReshareRoot(_) => "root reshare",
+        Body::RequireBackup(_) => "backup require",
+        _ => return None,
+    })
 }
 
 /// Leaves out the steps of changes that the user has endorsed, or names, too. A script may endorse all entries of `pending --json`.
@@ -225,7 +260,10 @@ fn without_covered_steps(places: &Places, texts: &[String], me: &PrincipalId) ->
     let named: BTreeSet<StatementId> = texts.iter().filter_map(|text| text.parse().ok()).collect();
     let mut covered = BTreeSet::new();
     for place in &places.read {
-        let changes = place.pending().iter().filter(|one| one.persons.contains(me) || named.contains(&one.statement));
+        let changes = place
+            .proposals()
+            .map(|one| one.support)
+            .filter(|one| one.persons.contains(me) || named.contains(&one.statement));
         covered.extend(changes.flat_map(|one| place.document().steps_of(&one.statement)).map(CheckedStatement::id));
     }
     texts.iter().filter(|text| !text.parse::<StatementId>().is_ok_and(|id| covered.contains(&id))).cloned().collect()
@@ -239,69 +277,6 @@ fn ensure_not_abandoned(document: &Document, id: &StatementId) -> Result<(), Adm
     let id = short(id);
     Err(AdminError::usage(format!("{id} belongs to an abandoned restore, and its nodes may not exist any more"))
         .hint(format!("let its author run: keymesh pending withdraw {id}")))
-}
-
-/// Returns a warning if a fleet's definition or a key's owner has changed in a way that the author of this proposal had not seen.
-fn warn_of_conflict(document: &Document, id: &StatementId) -> Option<String> {
-    let (proposal, tenant) = (document.graph().get(id)?, document.tenant()?);
-    let (present, harm) = match proposal.body()? {
-        Body::SetFleet(new) if tenant.fleets.get(&new.name)?.definition != *new => {
-            (format!("definition of fleet {}", new.name), "closes the fleet")
-        }
-        Body::SetOwner(new) if tenant.keys.get(&new.key)?.owner.as_deref() != new.owner.as_ref() => {
-            (format!("assignment of {}", key_path(tenant, &new.key)), "leaves the key without an owner")
-        }
-        _ => return None,
-    };
-    is_outdated(document, proposal).then(|| {
-        printable(&format!(
-            "WARNING: {id} does not build on the present {present}, so it has no effect or {harm}. If you still want this \
-             change, propose it again. While {id} waits, its author can run: keymesh pending withdraw {id}",
-            id = short(id)
-        ))
-    })
-}
-
-/// Returns a warning if an assignment does not end the present owner's access.
-fn warn_of_kept_key(document: &Document, id: &StatementId, now: WallTime) -> Option<String> {
-    let (Body::SetOwner(new), tenant) = (document.graph().get(id)?.body()?, document.tenant()?) else { return None };
-    let present = tenant.keys.get(&new.key)?.owner.as_deref().filter(|owner| Some(*owner) != new.owner.as_ref())?;
-    owners::kept_by(tenant, &new.key, present, now)
-}
-
-/// Returns a warning if a node has reported that the key of a destruction for lack of use is wanted.
-fn warn_of_need(document: &Document, id: &StatementId) -> Option<String> {
-    let (proposal, tenant) = (document.graph().get(id)?, document.tenant()?);
-    let Body::SetKeyState(change) = proposal.body()? else { return None };
-    let declares = |other: &CheckedStatement| {
-        matches!(other.body(), Some(Body::DeclareUnused(all)) if all.contains(id))
-            && other.author() == proposal.author()
-    };
-    let later = || {
-        document.graph().entries().iter().skip(document.graph().index(id).unwrap_or(0)).map(|entry| &entry.statement)
-    };
-    let is_wanted = later().any(|other| other.body() == Some(&Body::ReportNeed(*id))) && later().any(declares);
-    is_wanted.then(|| {
-        printable(&format!(
-            "WARNING: {path} is in use again, so {id} suspends it instead of erasing it. To keep it active: keymesh key destroy \
-             {path} --cancel",
-            path = key_path(tenant, &change.key),
-            id = short(id)
-        ))
-    })
-}
-
-/// Returns a warning if a proposal to destroy a key is older than a restore, or was cancelled.
-fn warn_of_outdated_destruction(document: &Document, id: &StatementId) -> Option<String> {
-    let proposal = document.graph().get(id)?;
-    let destroys = matches!(proposal.body()?, Body::SetKeyState(change) if change.state == KeyState::Destroyed);
-    (destroys && is_outdated(document, proposal)).then(|| {
-        format!(
-            "WARNING: {} was proposed before a restore, or cancelled, so it may only suspend its key or do nothing. To destroy \
-             the key, propose that again.",
-            short(id)
-        )
-    })
 }
 
 /// Shows a proposal that is about to be endorsed, before an SSH agent asks for confirmation, unless the user has `seen` all of it.
@@ -342,7 +317,7 @@ pub(crate) fn targets(
     me: &PrincipalId,
 ) -> Result<BTreeSet<StatementId>, AdminError> {
     let all = &places.read;
-    let waiting = all.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
+    let waiting = all.iter().flat_map(|place| place.proposals().map(|one| one.id())).collect();
     let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();
     let is_settled = |id: &StatementId| all.iter().any(|place| is_settled(&place.held.document, id));
     let body = |id: &StatementId| all.iter().find_map(|place| place.held.document.graph().get(id)?.body());
@@ -368,15 +343,11 @@ pub(crate) fn targets(
 
 /// Explains why a known statement cannot be endorsed.
 fn why_not_pending(places: &Places, id: &StatementId) -> String {
-    let documents = || places.read.iter().map(|place| &place.held.document);
-    let is_closed =
-        |document: &Document| document.graph().index(id).is_some_and(|index| document.authority().is_closed(index));
-    match documents().find_map(|document| document.change_with(id)) {
-        Some(change) => format!("is a step of change {}, which admins endorse as a whole", short(&change)),
-        None if documents().any(is_closed) => "is not a pending proposal; its change was withdrawn or has expired, \
-             or its objects or its author's rights have changed"
-            .to_owned(),
-        None => "is not a pending proposal".to_owned(),
+    let document = places.read.iter().map(|place| place.document()).find(|document| document.graph().contains(id));
+    match document.map(|document| (document.change_with(id), Fate::of(document, id))) {
+        Some((Some(change), _)) => format!("is a step of change {}, which admins endorse as a whole", short(&change)),
+        Some((None, Fate::Closed(why))) => format!("is not a pending proposal; its change {why}"),
+        _ => "is not a pending proposal".to_owned(),
     }
 }
 
@@ -416,7 +387,7 @@ impl Serialize for EndorsementReport {
 
 impl Render for EndorsementReport {
     fn is_bad(&self) -> bool {
-        !self.refused.is_empty()
+        !self.refused.is_empty() || self.places.iter().flat_map(|place| &place.endorsed).any(|one| one.closed.is_some())
     }
 
     fn text(&self, _: &View) -> String {
@@ -447,13 +418,22 @@ impl PlaceEndorsements {
         let endorsed = targets.into_iter().map(|(id, details)| {
             let proposal = sent.held.find(&id);
             let status = proposal.map_or(StatementStatus::Void, |proposal| sent.held.status(proposal));
+            let fate = sent.held.whole_document().map(|document| Fate::of(document, &id));
+            let is_contradicted =
+                || proposal.and_then(CheckedStatement::body).is_some_and(|body| contradicts(sent.held.tenant(), body));
+            let overridden = status == StatementStatus::Effective
+                && fate.map_or_else(is_contradicted, |fate| fate == Fate::Overridden);
             EndorsedProposal {
+                closed: match fate {
+                    Some(Fate::Closed(why)) => Some(why),
+                    Some(Fate::Outdated(Outdated::Expired)) => Some(Closed::Expired),
+                    _ => None,
+                },
                 statement: id,
                 kind: proposal.and_then(CheckedStatement::body).map_or("unknown", Body::kind),
-                effective: status == StatementStatus::Effective,
+                effective: status == StatementStatus::Effective && !overridden,
                 provisional: proposal.is_some_and(|proposal| sent.held.is_provisional(proposal)),
-                overridden: status == StatementStatus::Effective
-                    && proposal.and_then(CheckedStatement::body).is_some_and(|body| is_overridden(body, &sent.held)),
+                overridden,
                 missing_endorsements: status.missing_endorsements(),
                 details,
                 status,
@@ -464,28 +444,16 @@ impl PlaceEndorsements {
 
     fn lines(&self) -> impl Iterator<Item = String> {
         let endorsed = self.endorsed.iter().map(
-            |EndorsedProposal { statement, kind, status, provisional, overridden, .. }| {
+            |EndorsedProposal { statement, kind, status, provisional, overridden, closed, .. }| {
                 let status = match (provisional, overridden) {
                     (true, _) => PROVISIONAL.to_owned(),
                     (_, true) => "agreed, but another decision overrides it".to_owned(),
-                    _ => status.describe(statement),
+                    _ => closed.map_or_else(|| status.describe(statement), |why| format!("no effect; it {why}")),
                 };
                 format!("endorsed {kind} {} in {}: {status}", short(statement), self.place)
             },
         );
         endorsed.chain(self.sent.unreached())
-    }
-}
-
-/// Returns true if the tenant does not have the policy, the owner or the committee that a decision names.
-fn is_overridden(decision: &Body, held: &impl BaseState) -> bool {
-    match decision {
-        Body::ReshareRoot(_) => is_overtaken(decision, held.tenant()),
-        Body::SetPolicy(_) => held.tenant().shows(decision) == Some(false),
-        Body::SetOwner(new) => {
-            held.tenant().key(&new.key).is_some_and(|key| key.owner.as_deref() != new.owner.as_ref())
-        }
-        _ => false,
     }
 }
 
@@ -499,6 +467,9 @@ struct EndorsedProposal {
     provisional: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     overridden: bool,
+    /// Set if it closed before the endorsement counted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    closed: Option<Closed>,
     missing_endorsements: usize,
     /// The facts that it would change, by name.
     details: Map<String, Value>,
@@ -509,13 +480,17 @@ struct EndorsedProposal {
 #[cfg(test)]
 mod tests {
     use keymesh_snapshots::assert_snapshot;
-    use keymesh_wire::body::{KeyStateChange, Person, Restore};
+    use keymesh_wire::body::{KeyState, KeyStateChange, Person, Restore};
     use keymesh_wire::ids::{KeyId, KeyringId};
 
     use super::*;
     use crate::testing::document::{TestDocument, key_of, person};
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;
+
+    fn warnings(tenant: &TestDocument, id: &StatementId) -> Vec<Warning> {
+        GatheredDetails::of(&tenant.document, id, None, &Names::default()).finish().warnings
+    }
 
     #[test]
     fn proposals_of_former_admins_are_endorsed_only_on_purpose() {
@@ -551,9 +526,12 @@ mod tests {
         tenant.sign("bob", &Body::Endorse(removal));
         tenant.make_block();
         let fresh = tenant.sign("ann", &addition);
-        assert_eq!([stale, fresh].map(|id| Outdated::of(&tenant.document, &id).is_none()), [false, true]);
-        let warnings = admins::revived_signatures(&tenant.document, &addition);
-        assert!(matches!(&warnings[..], [only] if only.contains(&short(&revenge))), "{warnings:?}");
+        assert_eq!([stale, fresh].map(|id| why_refused(&tenant.document, &id).is_none()), [false, true]);
+        let warnings = warnings(&tenant, &fresh);
+        assert!(
+            matches!(&warnings[..], [Warning::SignatureRevives { proposal, .. }] if *proposal == revenge),
+            "{warnings:?}"
+        );
     }
 
     #[test]
@@ -564,11 +542,11 @@ mod tests {
         let destruction = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed });
         let (block, nodes) = (tenant.heads()[0], vec![key_of("n1").principal()]);
         let stale = tenant.sign("ann", &destruction);
-        assert_eq!(warn_of_outdated_destruction(&tenant.document, &stale), None);
+        assert_eq!(warnings(&tenant, &stale), []);
         let restore = tenant.sign("ann", &Body::Restore(Restore { block, nodes, heads: None }));
         tenant.sign("bob", &Body::Endorse(restore));
         let fresh = tenant.sign("ann", &destruction);
-        let is_warned = [stale, fresh].map(|id| warn_of_outdated_destruction(&tenant.document, &id).is_some());
+        let is_warned = [stale, fresh].map(|id| matches!(warnings(&tenant, &id)[..], [Warning::Predates { .. }]));
         assert_eq!(is_warned, [true, false]);
     }
 
@@ -582,6 +560,7 @@ mod tests {
                 effective: status == StatementStatus::Effective,
                 provisional: false,
                 overridden: false,
+                closed: None,
                 missing_endorsements: status.missing_endorsements(),
                 details: details.as_object().expect("an object").clone(),
                 status,

@@ -1,13 +1,12 @@
 //! Proposals that wait while other decisions take effect.
 
-use keymesh_advisor::proposal::outdated::Outdated;
-use keymesh_advisor::proposal::{GatheredDetails, details};
+use keymesh_advisor::proposal::details;
+use keymesh_advisor::proposal::fate::Fate;
 use keymesh_entries::excerpts::inbox::InboxExcerpt;
 use keymesh_wire::body::*;
 use keymesh_wire::ids::{BlobHash, StatementId};
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::with_sources_of_steps;
 use crate::evidence::published::Cloud;
 use crate::session::equal_proposal;
 use crate::testing::document::{TestDocument, person};
@@ -50,7 +49,7 @@ fn policy(effect: &str) -> Body {
 
 /// Returns true if a proposal is outdated, after checking that its details and the nodes agree.
 fn is_outdated(tenant: &TestDocument, id: StatementId) -> bool {
-    let is_outdated = Outdated::of(&tenant.document, &id).is_some();
+    let is_outdated = Fate::of(&tenant.document, &id).outdated().is_some();
     assert_eq!(details(&tenant.document, &id, None, &Names::default()).json.contains_key("outdated"), is_outdated);
     assert!(!is_outdated || InboxExcerpt::limited(&tenant.document).is_err());
     is_outdated
@@ -151,8 +150,7 @@ fn a_foreign_certificate_stands_alone_among_built_in_ones() {
     roots.insert(foreign);
     let steps = roots.into_iter().map(|certificate| Body::TrustEvidence(EvidenceRoot { kind: aws.kind, certificate }));
     let id = change(&mut tenant, steps.collect());
-    let gathered = GatheredDetails::of(&tenant.document, &id, None, &Names::default());
-    let lines = with_sources_of_steps(gathered, &tenant.document, &id).lines.texts();
+    let lines = details(&tenant.document, &id, None, &Names::default()).lines.texts();
     assert!(
         lines[0].starts_with("WARNING") && lines.iter().filter(|line| line.starts_with("step ")).count() == 1,
         "{lines:#?}"

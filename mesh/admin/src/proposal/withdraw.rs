@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::fate::Fate;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
@@ -28,8 +29,7 @@ use crate::text::names::Names;
 pub fn withdraw(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let signer = env.signer()?;
     let places = Places::read(env)?;
-    let waiting =
-        places.read.iter().flat_map(|place| place.pending().iter().map(|pending| pending.statement)).collect();
+    let waiting = places.read.iter().flat_map(|place| place.proposals().map(|proposal| proposal.id())).collect();
     let everything = || places.read.iter().flat_map(|place| place.document().graph().ids()).collect();
     let id = match names::statement(text, &waiting) {
         Err(AdminError { kind: ErrorKind::NotFound, .. }) => names::statement(text, &everything())?,
@@ -41,7 +41,7 @@ pub fn withdraw(env: &Env, text: &str) -> Result<Plan, AdminError> {
         Some(tenant) => ensure_newest_rules(env, tenant)?,
         None => ensure_newest_mesh_rules(place.document())?,
     }
-    let (proposal, withdrawn) = own_support(place.document(), place.pending(), &place.names, &signer.principal(), id)?;
+    let (proposal, withdrawn) = own_support(place.document(), &place.names, &signer.principal(), id)?;
     let what = describe(place.document(), &proposal, &place.names);
     let what = match withdrawn.contains(&proposal) {
         true => format!("withdrew the proposal: {what}"),
@@ -133,20 +133,18 @@ fn has_open_withdrawal(document: &Document, proposal: &StatementId) -> bool {
 /// Returns the pending proposal that `id` is or endorses, and the statements by which `who` supports it.
 fn own_support(
     document: &Document,
-    pending: &[Pending],
     names: &Names,
     who: &PrincipalId,
     id: StatementId,
 ) -> Result<(StatementId, Vec<StatementId>), AdminError> {
-    let refuse = |what| Err(super::not_pending(id, what));
+    let refuse = |what: &str| Err(super::not_pending(id, what));
     let graph = document.graph();
     let body = |id: &StatementId| graph.get(id).and_then(CheckedStatement::body);
     let proposal = match body(&id) {
         Some(Body::Endorse(proposal)) => *proposal,
         _ => id,
     };
-    let listed = document.listed_as(&proposal);
-    let Some(pending) = pending.iter().find(|pending| pending.statement == listed) else {
+    let Some(Proposal { support: pending, .. }) = Proposal::find(document, &proposal) else {
         return match status_of(document, &proposal) {
             StatementStatus::Effective => refuse("is in effect, so it cannot be withdrawn"),
             StatementStatus::Void if Effect::of(document, &proposal) == Effect::Uncertain => {
@@ -155,7 +153,10 @@ fn own_support(
             _ if Effect::of(document, &proposal) == Effect::Uncertain && has_open_withdrawal(document, &proposal) => {
                 refuse("had enough endorsements, and its withdrawal is not final, so it may still take effect")
             }
-            _ => refuse("is not pending any more, and has not taken effect"),
+            _ => match Fate::of(document, &proposal) {
+                Fate::Closed(why) => refuse(&format!("is not pending any more, and has not taken effect: it {why}")),
+                _ => refuse("is not pending any more, and has not taken effect"),
+            },
         };
     };
     if !body(&proposal).is_some_and(Body::can_be_withdrawn) {
@@ -198,9 +199,8 @@ mod tests {
     use crate::testing::golden::assert_json_matches;
 
     fn support(tenant: &TestDocument, name: &str, id: StatementId) -> Result<Vec<StatementId>, String> {
-        let pending = &tenant.state().pending;
         let names = Names::of_admins(&tenant.state().admins);
-        let found = own_support(&tenant.document, pending, &names, &key_of(name).principal(), id);
+        let found = own_support(&tenant.document, &names, &key_of(name).principal(), id);
         found.map(|(_, support)| support).map_err(|error| error.to_string())
     }
 
@@ -275,9 +275,8 @@ mod tests {
         tenant.sign("bob", &Body::Endorse(proposal));
         tenant.sign("ann", &Body::Withdraw(proposal));
         let may_come = |tenant: &TestDocument| {
-            let (pending, ann) = (&tenant.state().pending, person("ann").principal);
-            let error =
-                own_support(&tenant.document, pending, &Names::default(), &ann, proposal).expect_err("withdrawn");
+            let ann = person("ann").principal;
+            let error = own_support(&tenant.document, &Names::default(), &ann, proposal).expect_err("withdrawn");
             error.to_string().contains("may still")
         };
         assert!(may_come(&tenant));

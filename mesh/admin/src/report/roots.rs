@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use data_encoding::HEXLOWER;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_custody::{Ristretto, RootPublic, public_hash};
 use keymesh_mesh::resharing::requests::unconfirmed_members;
 use keymesh_mesh::state::authority::Authority;
@@ -149,7 +150,11 @@ impl RootStatus {
             fenced: names.list(&tenant.cloned),
             outdated: names.list(outdated(document, tenant)),
             waited_ms: None,
-            proposed: tenant.pending.iter().filter(|pending| pending.kind == "propose-root").cloned().collect(),
+            proposed: Proposal::all(document)
+                .map(|one| one.support)
+                .filter(|pending| pending.kind == "propose-root")
+                .cloned()
+                .collect(),
         }
     }
 }

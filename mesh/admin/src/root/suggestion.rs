@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::planner::committee_among;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Placement};
-use keymesh_wire::statement::CheckedStatement;
 
 use crate::error::{AdminError, ErrorKind};
 use crate::report::fault_tolerance::{self, SMALLEST};
@@ -64,10 +64,11 @@ pub fn ensure_first(document: &Document, proposal: &Body) -> Result<(), AdminErr
             .hint(format!("`keymesh root status` shows it; {another}")));
     }
     let is_another = |body: &Body| matches!(body, Body::ProposeRoot(_)) && body != proposal;
-    let mut pending = tenant.pending.iter().map(|pending| &pending.statement);
-    match pending.find(|id| document.graph().get(id).and_then(CheckedStatement::body).is_some_and(is_another)) {
-        Some(id) => Err(AdminError::usage(format!("a root with other custodians is proposed already: {}", short(id)))
-            .hint(format!("`keymesh pending` shows it; {another}"))),
+    match Proposal::all_decisions(document).find(|(_, decision)| is_another(decision)) {
+        Some((other, _)) => {
+            Err(AdminError::usage(format!("a root with other custodians is proposed already: {}", short(&other.id())))
+                .hint(format!("`keymesh pending` shows it; {another}")))
+        }
         None => Ok(()),
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
@@ -20,15 +21,13 @@ pub(crate) fn proposals(document: &Document) -> BTreeSet<StatementId> {
         _ => None,
     });
     let erased: BTreeSet<&NodeId> = named.flatten().filter(|node| !last.nodes.contains(node)).collect();
-    let pending = document.mesh().map(|mesh| &mesh.pending).or(document.tenant().map(|tenant| &tenant.pending));
-    let waiting: BTreeSet<StatementId> = pending.into_iter().flatten().map(|pending| pending.statement).collect();
     let abandoned = earlier().filter(|statement| match statement.body() {
         Some(Body::Restore(restore)) => restore != last,
         Some(Body::AdmitNode(card)) => erased.contains(&card.node),
         Some(Body::PlaceNode(placement)) => erased.contains(&placement.node),
         _ => false,
     });
-    abandoned.map(|statement| statement.id()).filter(|id| waiting.contains(id)).collect()
+    abandoned.map(|statement| statement.id()).filter(|id| Proposal::find(document, id).is_some()).collect()
 }
 
 /// Returns those of [`proposals`] that their authors have withdrawn. A restore remains pending until a block has its withdrawal.

@@ -9,6 +9,7 @@
 //!
 //! Statements about one key or instance do not need the whole document: see [`super::partial_tenant`].
 
+mod assessment;
 mod base_state;
 mod batch;
 mod steps;
@@ -19,12 +20,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::fate::Fate;
 use keymesh_client::committee_proof::count_named_by;
 use keymesh_client::error::ClientError;
 use keymesh_mesh::masks::Sealed;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::{Admin, Root};
 use keymesh_wire::body::{Body, KeyState, MaskScope};
 use keymesh_wire::entries::Stage;
@@ -72,6 +74,8 @@ pub struct ChangeSet<G = FetchedDocument> {
     blobs: Vec<Vec<u8>>,
     is_journaled: bool,
     is_raced: bool,
+    warnings: Vec<Warning>,
+    is_left_to_command: fn(&Warning) -> bool,
 }
 
 /// One statement of a set.
@@ -160,6 +164,8 @@ impl<G: BaseState> ChangeSet<G> {
             blobs: Vec::new(),
             is_journaled: true,
             is_raced: false,
+            warnings: Vec::new(),
+            is_left_to_command: |_| false,
         }
     }
 
@@ -176,7 +182,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Reads the document again and drops the statements that were not sent.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        (self.changes, self.steps, self.whole, self.blobs) = Default::default();
+        (self.changes, self.steps, self.whole, self.blobs, self.warnings) = Default::default();
         self.held.reread(env)
     }
 
@@ -216,7 +222,22 @@ impl<G: BaseState> ChangeSet<G> {
     pub fn add(&mut self, env: &Env, body: &Body) -> Result<StatementId, AdminError> {
         let who = self.signer.principal();
         let unsent: Vec<&CheckedStatement> = self.changes.iter().filter_map(|change| change.signed.as_ref()).collect();
-        let Some(equal) = self.held.equal_proposal(env, &who, body, &unsent) else {
+        let equal = self.held.equal_proposal(env, &who, body, &unsent);
+        let is_done = equal.as_ref().is_some_and(|equal| equal.is_done);
+        let warnings = if is_done { Vec::new() } else { self.assess(env, body) };
+        let id = self.add_or_support(env, body, equal)?;
+        self.warn(env, warnings);
+        Ok(id)
+    }
+
+    fn add_or_support(
+        &mut self,
+        env: &Env,
+        body: &Body,
+        equal: Option<EqualProposal>,
+    ) -> Result<StatementId, AdminError> {
+        let who = self.signer.principal();
+        let Some(equal) = equal else {
             let is_proposal = body.endorsement_rule() != EndorsementRule::Single;
             return self.add_at(if is_proposal { env.time_of_proposals() } else { env.now() }, body);
         };
@@ -557,22 +578,12 @@ fn refused(
 
 /// Returns the status of a statement in a document.
 pub fn status_of(document: &Document, id: &StatementId) -> StatementStatus {
-    let graph = document.graph();
-    let (Some(index), Some(body)) = (graph.index(id), graph.get(id).and_then(CheckedStatement::signed_body)) else {
-        return StatementStatus::Void;
-    };
-    let authority = Authority::made(graph, document.judgement());
-    if !authority.is_valid(index) || authority.is_closed(index) {
-        return StatementStatus::Void;
+    match Fate::by_signatures(document, id) {
+        Fate::Lacks { have, required } => StatementStatus::Waits { have, required },
+        Fate::Agreed => StatementStatus::Agreed,
+        Fate::InEffect | Fate::Overridden => StatementStatus::Effective,
+        Fate::Outdated(_) | Fate::Closed(_) | Fate::Void => StatementStatus::Void,
     }
-    if body.endorsement_rule() == EndorsementRule::Single || authority.is_effective(index) {
-        return StatementStatus::Effective;
-    }
-    if authority.is_agreed(index) {
-        return StatementStatus::Agreed;
-    }
-    let support = authority.support(index);
-    StatementStatus::Waits { have: support.persons.len(), required: support.required }
 }
 
 fn note_tenant(env: &Env, tenant: &PartialState) {

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_client::mutant::{self, Mutant};
@@ -404,9 +405,7 @@ pub fn every_door(env: &Env, mesh: &Document) -> Vec<Door> {
 /// Returns the nodes of the mesh, and those with a pending admission.
 pub fn expected_nodes(mesh: &Document) -> Vec<&NodeCard> {
     let admitted = mesh.mesh().into_iter().flat_map(|state| state.nodes.values());
-    let pending: BTreeSet<_> =
-        mesh.mesh().into_iter().flat_map(|state| state.pending.iter().map(|pending| pending.statement)).collect();
-    let waiting = pending.iter().filter_map(|id| match mesh.graph().get(id)?.body()? {
+    let waiting = Proposal::all_decisions(mesh).filter_map(|(_, decision)| match decision {
         Body::AdmitNode(card) => Some(card),
         _ => None,
     });

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
@@ -76,12 +77,11 @@ fn equal_to(document: &Document, who: &PrincipalId, proposal: &StatementId) -> O
 /// Returns the later proposals with which `who` repeated its `first` one, and that no other admin supports. The earliest one always
 /// stays, whatever each command has seen.
 fn repetitions(document: &Document, who: &PrincipalId, first: &CheckedStatement) -> Vec<StatementId> {
-    let Some(tenant) = document.tenant().filter(|_| first.author() == *who) else { return Vec::new() };
-    let unsupported = tenant.pending.iter().filter(|pending| pending.persons == [*who]);
+    let unsupported = Proposal::all(document).filter(|one| first.author() == *who && one.support.persons == [*who]);
     let repeats = |other: &&CheckedStatement| {
         other.body() == first.body() && (other.time(), other.id()) > (first.time(), first.id())
     };
-    let repeated = unsupported.filter_map(|pending| document.graph().get(&pending.statement)).filter(repeats);
+    let repeated = unsupported.map(|proposal| proposal.statement).filter(repeats);
     repeated.map(CheckedStatement::id).filter(|id| can_withdraw(document, who, id)).collect()
 }
 

@@ -355,13 +355,21 @@ impl Env {
 
     /// Shows a warning and remembers it, unless this command has done so. Commands that wait read the same document many times.
     pub fn warn(&self, kind: WarningKind, message: impl fmt::Display) {
-        let warning = Warning { kind, message: message.to_string() };
+        self.add_warning(Warning { kind, message: message.to_string() }, |warning| self.progress(warning));
+    }
+
+    /// Remembers a warning for scripts, while the command shows it to people in its own words.
+    pub(crate) fn note_warning(&self, kind: WarningKind, message: impl fmt::Display) {
+        self.add_warning(Warning { kind, message: message.to_string() }, |_| ());
+    }
+
+    fn add_warning(&self, warning: Warning, show: impl FnOnce(&Warning)) {
         let mut warnings = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
         if warnings.contains(&warning) {
             return;
         }
-        self.progress(&warning);
-        if warnings.iter().filter(|known| known.kind == kind).count() < WARNINGS_OF_A_KIND {
+        show(&warning);
+        if warnings.iter().filter(|known| known.kind == warning.kind).count() < WARNINGS_OF_A_KIND {
             warnings.push(warning);
         }
     }

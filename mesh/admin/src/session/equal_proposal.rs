@@ -4,12 +4,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use keymesh_advisor::proposal::outdated::{Outdated, is_outdated};
+use keymesh_advisor::proposal::fate::{Fate, Fates, Outdated, holds};
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::authority::{Authority, Rule};
+use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::document::Pending;
-use keymesh_wire::body::{Body, Forgetting, ReplacedAgents};
-use keymesh_wire::ids::{BlobHash, PrincipalId, StatementId};
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
 
@@ -57,7 +58,7 @@ pub fn done(document: &Document, body: &Body) -> Option<EqualProposal> {
     let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
     let is_done = |index: &&usize| {
         let statement = &graph.entries()[**index].statement;
-        statement.body() == Some(body) && authority.is_effective(**index) && lasts(document, statement, body)
+        statement.body() == Some(body) && authority.is_effective(**index) && holds(document, statement)
     };
     let index = *graph.frame().iter().rev().find(is_done)?;
     let (statement, support) = (graph.entries()[index].statement.clone(), authority.support(index));
@@ -71,97 +72,11 @@ pub fn done(document: &Document, body: &Body) -> Option<EqualProposal> {
     })
 }
 
-/// Returns true if the document's state still follows from a statement that took effect.
-fn lasts(document: &Document, statement: &CheckedStatement, body: &Body) -> bool {
-    let admins = document.mesh().map(|mesh| &mesh.admins).or(document.tenant().map(|tenant| &tenant.admins));
-    let admin = |who: &PrincipalId| admins.and_then(|admins| admins.get(who));
-    match (body, document.mesh(), document.tenant()) {
-        (Body::AddAdmin(new), ..) => admin(&new.principal).is_some_and(|admin| admin.person == *new),
-        (Body::RemoveAdmin(who), ..) => admin(who).is_none(),
-        (Body::LiftSuspension(who), ..) => admin(who).is_some_and(|admin| !admin.suspended),
-        (Body::AdmitNode(card), Some(mesh), _) => mesh.nodes.get(&card.node) == Some(card),
-        (Body::RemoveNode(node), Some(mesh), _) => !mesh.nodes.contains_key(node),
-        (Body::NameVoters(_), Some(_), _) => !is_outdated(document, statement),
-        (Body::Resume(_), Some(mesh), _) => mesh.halt.is_none(),
-        (Body::SetEndorsements(number), _, Some(tenant)) => tenant.endorsements == *number,
-        (Body::RequireBackup(required), _, Some(tenant)) => tenant.required_backup == *required,
-        (Body::SetInheritance(rule), _, Some(tenant)) => tenant.inheritance.get(&rule.fleet).copied() == rule.after,
-        (Body::LendKey(_), _, Some(_)) => !is_outdated(document, statement),
-        (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
-        (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
-        // The state lists the nodes only after a block, which takes longer if one of them should lead it.
-        (Body::DeclareLost(nodes), _, Some(tenant)) => {
-            let index = document.graph().index(&statement.id());
-            index.is_some_and(|index| document.authority().block_of_effect(index).is_none())
-                || nodes.iter().all(|node| tenant.lost.contains(node))
-        }
-        (Body::SetPolicy(new), _, Some(tenant)) => {
-            let heads = tenant.policies.get(&new.scope).filter(|heads| !heads.is_empty());
-            heads.is_some_and(|heads| heads.iter().all(|head| head.text == new.text && !head.waits))
-        }
-        (Body::SetFleet(new), _, Some(tenant)) => {
-            tenant.fleets.get(&new.name).is_some_and(|fleet| fleet.definition == *new && fleet.conflicts.is_empty())
-        }
-        // Fleets use a renewer's file only after admins have trusted it, too.
-        (Body::TrustEvidence(root), _, Some(tenant))
-            if tenant.has(Rule::KEYS_HAVE_OWNERS)
-                && tenant.unendorsed_roots.contains(&BlobHash::of(&root.certificate)) =>
-        {
-            false
-        }
-        (Body::SetKeyState(change), _, Some(tenant)) => {
-            tenant.keys.get(&change.key).is_some_and(|key| key.state == change.state)
-        }
-        (Body::ForgetInstances(Forgetting::After(after)), _, Some(tenant)) => tenant.forget_after == *after,
-        (Body::SetOwner(new), _, Some(tenant)) => {
-            !is_outdated(document, statement)
-                && tenant.follows_from(statement.id(), body) == Some(true)
-                && !tenant
-                    .pending
-                    .iter()
-                    .filter_map(|pending| document.graph().get(&pending.statement)?.body())
-                    .any(|other| matches!(other, Body::SetOwner(other) if other.key == new.key))
-        }
-        (Body::AcceptProvider(provider), _, Some(tenant)) => tenant.accepted_providers.contains(provider),
-        (Body::NameHolders(named), _, Some(tenant)) => {
-            let newest = tenant.newest_recovery_set(&named.root);
-            newest.is_some_and(|(id, _)| *id == statement.id())
-        }
-        // Of several reshares for one epoch, custodians carry out the newest.
-        (Body::ReshareRoot(_), _, Some(_)) => !is_corrected(document, statement),
-        // A machine can return to its earlier system disk, and leave it again.
-        (Body::ReplaceAgents(ReplacedAgents { instance, successor: Some(agent), .. }), _, Some(tenant)) => {
-            tenant.enrolment(instance).is_some_and(|enrolment| enrolment.is_held_by(agent))
-        }
-        // It names what it changes, which happens only once.
-        (Body::Lift(_) | Body::ReplaceAgents(_) | Body::UndoDeactivations(_), _, Some(_)) => true,
-        (_, _, Some(tenant)) => tenant.shows(body) == Some(true),
-        _ => false,
-    }
-}
-
-/// Returns true if the admins agreed on other custodians for the same epoch after this reshare.
-fn is_corrected(document: &Document, reshare: &CheckedStatement) -> bool {
-    let graph = document.graph();
-    let (Some(Body::ReshareRoot(change)), Some(earlier)) = (reshare.body(), graph.index(&reshare.id())) else {
-        return false;
-    };
-    graph.frame().iter().any(|later| {
-        let statement = &graph.entries()[*later].statement;
-        matches!(statement.body(), Some(Body::ReshareRoot(other)) if other.sharing == change.sharing && other != change)
-            && graph.precedes(earlier, *later)
-            && document.is_in_effect(&statement.id())
-    })
-}
-
 /// Returns the pending proposal that `who` can support instead of proposing `body`. If there are several, returns the
 /// one that would have the most support, and of these the earliest.
 fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualProposal> {
-    let (admins, pending) = match (document.mesh(), document.tenant()) {
-        (Some(mesh), _) => (&mesh.admins, &mesh.pending),
-        (_, Some(tenant)) => (&tenant.admins, &tenant.pending),
-        (None, None) => return None,
-    };
+    let admins = document.mesh().map(|mesh| &mesh.admins).or(document.tenant().map(|tenant| &tenant.admins))?;
+    let fates = Fates::of(document);
     admins.get(who).filter(|admin| !admin.suspended || body.is_open_to_suspended())?;
     let is_equal = |proposal: &&Pending| {
         // A proposal cannot take effect if its author's signature is too old. If the author is not an admin, it follows
@@ -171,10 +86,10 @@ fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualP
             && document
                 .graph()
                 .get(&proposal.statement)
-                .is_some_and(|statement| statement.body() == Some(body) && !is_outdated(document, statement))
-            && !matches!(Outdated::of(document, &proposal.statement), Some(Outdated::Changed { .. }))
+                .is_some_and(|statement| statement.body() == Some(body) && fates.builds_on_all(&statement.id()))
+            && !matches!(fates.fate(&proposal.statement), Fate::Outdated(why) if why != Outdated::Overtaken)
     };
-    let best = pending.iter().filter(is_equal).max_by_key(|proposal| {
+    let best = Proposal::all(document).map(|proposal| proposal.support).filter(is_equal).max_by_key(|proposal| {
         // Each proposal creates a root of its own, so authors who endorsed each other's would create two.
         if matches!(body, Body::ProposeRoot(_)) {
             return (proposal.persons.len(), false, Reverse((None, proposal.statement)));
@@ -194,10 +109,9 @@ fn pending(document: &Document, who: &PrincipalId, body: &Body) -> Option<EqualP
 
 /// Returns an admin's pending proposal with the operations of a change. A second one would divide the admins' signatures.
 pub(crate) fn waiting(document: &Document, change: &Change) -> Option<EqualProposal> {
-    let tenant = document.tenant()?;
-    tenant.pending.iter().find_map(|one| {
-        let body = document.graph().get(&one.statement)?.body().filter(|body| is_operation(body))?;
-        (Change::new(document, [body.clone()]) == *change).then(|| pending(document, &one.author, body))?
+    Proposal::all(document).find_map(|one| {
+        let body = one.statement.body().filter(|body| is_operation(body))?;
+        (Change::new(document, [body.clone()]) == *change).then(|| pending(document, &one.support.author, body))?
     })
 }
 

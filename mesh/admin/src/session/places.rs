@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_client::error::ClientError;
-use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState};
 use keymesh_wire::api::Status;
@@ -45,19 +45,14 @@ impl Place {
         }
     }
 
-    /// Returns its pending proposals.
-    pub fn pending(&self) -> &[Pending] {
-        match (self.document().mesh(), self.document().tenant()) {
-            (Some(mesh), _) => &mesh.pending,
-            (_, Some(tenant)) => &tenant.pending,
-            (None, None) => &[],
-        }
+    pub(crate) fn proposals(&self) -> impl Iterator<Item = Proposal<'_>> {
+        Proposal::all(self.document())
     }
 
     /// Returns the pending proposals that people should see.
-    pub fn listed(&self) -> impl Iterator<Item = &Pending> {
+    pub fn listed(&self) -> impl Iterator<Item = Proposal<'_>> {
         let withdrawn = abandoned_restores::withdrawn(self.document());
-        self.pending().iter().filter(move |one| !withdrawn.contains(&one.statement))
+        self.proposals().filter(move |one| !withdrawn.contains(&one.id()))
     }
 }
 

@@ -6,6 +6,7 @@
 use keymesh_advisor::conditions::LOST_ROOT;
 use keymesh_advisor::conditions::Severity;
 use keymesh_advisor::conditions::list::NO_ROOT;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::MeshState;
 
 use super::CheckedTenant;
@@ -58,7 +59,7 @@ pub(super) fn is_restoring(held: &FetchedDocument, tenants: &[CheckedTenant]) ->
             .flat_map(|one| &one.spec.members);
         custodians.chain(state.nodes().keys()).any(|node| mesh.replaced.contains_key(node))
     };
-    mesh.pending.iter().any(|proposal| proposal.kind == "restore" && !abandoned.contains(&proposal.statement))
+    Proposal::all(&held.document).any(|one| one.support.kind == "restore" && !abandoned.contains(&one.id()))
         || tenants.iter().any(is_left_behind)
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::list::Proposal;
 use serde::Serialize;
 
 use super::CheckedTenant;
@@ -49,8 +50,8 @@ impl Waiting {
         };
         let withdrawn = mesh.map(|held| abandoned_restores::withdrawn(&held.document)).unwrap_or_default();
         let pending =
-            || mesh.iter().flat_map(|held| &held.mesh().pending).filter(|one| !withdrawn.contains(&one.statement));
-        let proposals = pending().filter(|one| one.persons.len() < one.required).count();
+            || mesh.iter().flat_map(|held| Proposal::all(&held.document)).filter(|one| !withdrawn.contains(&one.id()));
+        let proposals = pending().filter(Proposal::lacks_endorsements).count();
         let agreed = pending().count() - proposals;
         let mut all =
             vec![InPlace { tenant: None, machines: 0, proposals, agreed, erasures: Vec::new(), needs_flag: false }];

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use keymesh_mesh::state::document::Pending;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_wire::body::{Body, Scope};
 use keymesh_wire::ids::PrincipalId;
 
-use super::difference::{self, Direction, Extras, Step};
+use super::difference::{self, Action, Direction, Extras, Step};
 use super::draft::Draft;
 use super::origins;
-use super::proposals::{self, OtherProposal, ProposalState};
+use super::proposals::{self, Obsolete, OtherProposal, ProposalState};
 use super::read::TenantFile;
 use super::setup::Present;
 use crate::change::{self, Change};
@@ -52,7 +52,19 @@ impl Comparison {
             draft: None,
             proposals: Vec::new(),
         };
-        draft.iter().try_for_each(|draft| comparison.find_proposals(env, &draft.change))?;
+        // If a step cannot be taken, `apply` proposes no removals.
+        let is_held_back =
+            comparison.steps.iter().any(|step| matches!(step.action, Action::Blocked(_) | Action::Hidden));
+        let (others, signer) = (
+            Vec::from_iter(comparison.steps.iter().filter(|step| step.direction != Direction::Remove)),
+            env.signer()?.principal(),
+        );
+        let possible = is_held_back.then(|| Draft::of(&mut comparison.present, &others, signer, env.now())).flatten();
+        possible
+            .as_ref()
+            .or(draft.as_ref())
+            .iter()
+            .try_for_each(|draft| comparison.find_proposals(env, &draft.change))?;
         Ok(Self { draft, ..comparison })
     }
 
@@ -74,6 +86,18 @@ impl Comparison {
         Ok(())
     }
 
+    /// Finds the proposals that the whole file makes obsolete.
+    pub(super) fn obsolete(&self, env: &Env, signer: &PrincipalId) -> Obsolete {
+        let (Some(document), Some(scope), Some(draft)) = (self.present.part.whole_document(), self.scope, &self.draft)
+        else {
+            return Obsolete::default();
+        };
+        let kept = self.partial_file.as_ref().map(|file| origins::of_other_files(env, file)).unwrap_or_default();
+        let mut obsolete = Obsolete::find(document, scope, &draft.change, signer);
+        obsolete.abandons.retain(|change| !kept.contains_key(change));
+        obsolete
+    }
+
     pub(super) fn has_replaced_proposals(&self) -> bool {
         self.proposals.iter().any(|proposal| proposal.state == ProposalState::Replaced)
     }
@@ -88,10 +112,10 @@ impl Comparison {
     pub(super) fn revokes_at_once(&self, signer: &PrincipalId) -> bool {
         let (Some(document), Some(draft)) = (self.present.part.whole_document(), &self.draft) else { return false };
         let Some(tenant) = document.tenant() else { return false };
-        let is_equal = |one: &Pending| draft.change.is_proposed_by(document, &one.statement);
+        let is_equal = |one: Proposal<'_>| draft.change.is_proposed_by(document, &one.id());
         self.steps.iter().all(|step| step.operation().is_none() || step.direction == Direction::Remove)
             && draft.change.steps.iter().any(Body::restricts)
             && draft.change.steps.iter().all(|step| Right::to(tenant, step).is_held(tenant, signer))
-            && !(change::may_propose(tenant, signer) && tenant.pending.iter().any(is_equal))
+            && !(change::may_propose(tenant, signer) && Proposal::all(document).any(is_equal))
     }
 }

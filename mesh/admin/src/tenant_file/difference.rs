@@ -17,6 +17,7 @@ use similar::{ChangeTag, TextDiff};
 use super::operation::{Operation, Source};
 use super::read::Wanted;
 use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, contains};
+use super::team_files;
 use crate::error::ErrorKind;
 use crate::evidence::hex;
 use crate::machine::permits;
@@ -350,19 +351,25 @@ impl<'a> Comparison<'a> {
     fn extras(&mut self) {
         let (wanted, present) = self.setups();
         let (scope, shown) = (&self.wanted.scope, self.present);
-        let is_managed = |path: &str| contains(scope, path) && shown.shows(path);
+        let mut others = team_files::known(self.wanted, shown);
+        for path in others.difference(&self.wanted.except) {
+            self.keep(format!("everything in {path}"), "another file has this scope");
+        }
+        others.extend(self.wanted.except.iter().cloned());
+        let is_own = |path: &str| contains(scope, path) && !others.iter().any(|other| contains(other, path));
+        let is_managed = |path: &str| is_own(path) && shown.shows(path);
         for path in present.clients.keys().filter(|path| !wanted.clients.contains_key(*path) && is_managed(path)) {
             self.extra(format!("client {path}"), "", Operation::RevokeClient(path.clone()));
         }
         let is_extra = |(name, known): &(&String, &Vec<Fleet>)| {
             !wanted.fleets.contains_key(*name)
                 && !shown.shows_revocation_of(name)
-                && known.iter().all(|fleet| contains(scope, &fleet.keyring))
+                && known.iter().all(|fleet| is_own(&fleet.keyring))
         };
         for (name, _) in present.fleets.iter().filter(is_extra) {
             self.extra(format!("fleet {name}"), "all its machines get no keys", Operation::RevokeFleet(name.clone()));
         }
-        let is_extra = |(path, _): &(&String, _)| !wanted.policies.contains_key(*path) && contains(scope, path);
+        let is_extra = |(path, _): &(&String, _)| !wanted.policies.contains_key(*path) && is_own(path);
         for (scope, texts) in present.policies.iter().filter(is_extra) {
             let (subject, text) = (format!("policy of {scope}"), texts.join("\n"));
             let forbids = |text: &String| {
@@ -381,7 +388,12 @@ impl<'a> Comparison<'a> {
             self.extra_evidence();
         }
         // Roles come last, because the signer's own may be among them.
-        let is_extra = |(key, _): &(&RoleKey, _)| !wanted.roles.contains_key(key) && is_managed(&key.scope);
+        let is_extra = |(key, holding): &(&RoleKey, &Holding)| {
+            !wanted.roles.contains_key(key)
+                && is_managed(&key.scope)
+                && !present.implies(key, holding)
+                && !wanted.implies(key, holding)
+        };
         for (key @ RoleKey { scope, holder, role }, holding) in
             present.roles.iter().filter(is_extra).collect::<Vec<_>>()
         {

@@ -95,7 +95,10 @@ fn consequences<'s>(
     for (subject, body) in decisions {
         match body {
             Body::SetFleet(new) => fleet::ensure_usable(after, new).map_err(|error| (*subject, error))?,
-            Body::AddClient(new) => following.extend(gateways::assignments(after, new)),
+            Body::AddClient(new) => {
+                following.extend(gateways::assignments(after, new));
+                following.extend(gateways::replaced(before, new).iter().flat_map(|old| gateways::removals(after, old)));
+            }
             Body::RevokeClient(gone) => {
                 following.extend(
                     before

@@ -55,6 +55,7 @@ pub(super) fn of(present: &mut Present) -> Result<Exported, AdminError> {
         version: anywhere(VERSION),
         tenant: anywhere(present.tenant().name().clone()),
         scope: None,
+        except: Vec::new(),
         namespaces: setup.namespaces.iter().cloned().map(anywhere).collect(),
         keyrings: entries(&setup.keyrings, |_, lease| {
             let class = if lease.is_some() { Class::Leased } else { Class::Quorum };
@@ -91,7 +92,9 @@ pub(super) fn of(present: &mut Present) -> Result<Exported, AdminError> {
 /// Joins the roles that a person has in one scope until the same time.
 fn roles(setup: &setup::Setup) -> Vec<Spanned<format::Roles>> {
     let mut joined: BTreeMap<_, Vec<Role>> = BTreeMap::new();
-    for (RoleKey { scope, holder, role }, holding) in &setup.roles {
+    for (RoleKey { scope, holder, role }, holding) in
+        setup.roles.iter().filter(|(key, holding)| !setup.implies(key, holding))
+    {
         joined.entry((&holding.name, *holder, scope, holding.until)).or_default().push(*role);
     }
     let entries = joined.into_iter().map(|((name, id, scope, until), roles)| format::Roles {

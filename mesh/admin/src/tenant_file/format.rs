@@ -20,6 +20,9 @@ pub(super) struct File {
     pub tenant: Spanned<String>,
     /// The namespace or keyring that the file describes, if not the whole tenant.
     pub scope: Option<Spanned<String>>,
+    /// The namespaces and keyrings that other files describe.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except: Vec<Spanned<String>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub namespaces: Vec<Spanned<String>>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

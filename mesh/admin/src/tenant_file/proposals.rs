@@ -1,11 +1,11 @@
 //! The pending proposals in a file's scope that the file does not ask for. If admins approve one, the tenant differs from the file.
 
-use keymesh_advisor::proposal::outdated::Outdated;
+use keymesh_advisor::proposal::fate::{Fate, Fates, Outdated};
+use keymesh_advisor::proposal::list::{Proposal, file_of};
 use keymesh_advisor::proposal::summary::describe;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Scope, Target};
 use keymesh_wire::ids::{PrincipalId, StatementId};
-use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
 use crate::change::{self, Change};
@@ -50,40 +50,82 @@ pub(super) fn others(
     me: &PrincipalId,
 ) -> Vec<OtherProposal> {
     let Some(tenant) = document.tenant() else { return Vec::new() };
-    let (names, mut found) = (principal_names(env, tenant), Vec::new());
-    for pending in &tenant.pending {
-        let statement = pending.statement;
-        let Some(body) = document.graph().get(&statement).and_then(CheckedStatement::body) else { continue };
-        let is_wanted = wanted.is_proposed_by(document, &statement) || wanted.includes(body);
+    let (names, fates, mut found) = (principal_names(env, tenant), Fates::of(document), Vec::new());
+    for proposal in Proposal::all(document) {
+        let (statement, author) = (proposal.id(), proposal.support.author);
+        let is_wanted = wanted.is_proposed_by(document, &statement)
+            || proposal.statement.body().is_some_and(|body| wanted.includes(body));
         let mut signatures = change::signatures_of(document, &statement, me);
         if !signatures.iter().any(|signature| file_of(document, signature) == Some(scope)) {
             signatures.clear();
         }
         // The signer's own change is made again if it is outdated.
-        if is_wanted && (signatures.is_empty() || Outdated::of(document, &statement).is_none()) {
+        if is_wanted && (signatures.is_empty() || fates.fate(&statement).can_act()) {
             continue;
         }
-        let steps = document.steps_of(&statement).into_iter().filter_map(CheckedStatement::body);
-        if !signatures.is_empty() || steps.chain([body]).any(|decision| is_in_scope(tenant, scope, decision)) {
+        if !signatures.is_empty()
+            || proposal.decisions().into_iter().any(|decision| is_in_scope(tenant, scope, decision))
+        {
             let state = if signatures.is_empty() { ProposalState::Waits } else { ProposalState::Replaced };
-            let (author, what) = (pending.author, describe(document, &statement, &names));
+            let what = describe(document, &statement, &names);
             found.push(OtherProposal { statement, author, author_name: names.name(&author), what, state, signatures });
         }
     }
     found
 }
 
-/// Returns the scope of the file from which the change under a signature comes.
-fn file_of(document: &Document, signature: &StatementId) -> Option<Scope> {
-    match document.graph().get(signature)?.body()? {
-        Body::Endorse(proposal) => file_of(document, proposal),
-        Body::ProposeChange(proposal) => proposal.file,
-        _ => None,
+/// The proposals that a file has made obsolete, but that do not count as a difference.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Obsolete {
+    /// The changes of others from files with the same scope. `apply` marks them for their approvers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub abandons: Vec<StatementId>,
+    /// The signer's single proposals that a change has carried out. `apply` withdraws them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fulfilled: Vec<StatementId>,
+}
+
+impl Obsolete {
+    pub(super) fn find(document: &Document, scope: Scope, wanted: &Change, me: &PrincipalId) -> Self {
+        let (mut found, fates) = (Self::default(), Fates::of(document));
+        let may_mark = document.tenant().is_some_and(|tenant| change::may_propose(tenant, me));
+        let is_of_others = |id: &StatementId| {
+            file_of(document, id) == Some(scope)
+                && document.graph().get(id).is_some_and(|change| change.author() != *me)
+        };
+        for proposal in Proposal::all(document) {
+            let is_wanted = || proposal.decisions().into_iter().all(|decision| wanted.includes(decision));
+            match fates.fate(&proposal.id()) {
+                Fate::Outdated(Outdated::Fulfilled { .. }) if proposal.support.author == *me => {
+                    found.fulfilled.push(proposal.id())
+                }
+                Fate::Lacks { .. } if may_mark && !is_wanted() && !proposal.abandoned_by().contains(me) => {
+                    found.abandons.extend(proposal.equal_changes().into_iter().filter(is_of_others));
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.abandons.is_empty() && self.fulfilled.is_empty()
+    }
+
+    /// Signs and sends the marks and withdrawals.
+    pub(super) fn send(&self, env: &Env) -> Result<(), AdminError> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        let mut changes = ChangeSet::on_tenant(env)?;
+        self.fulfilled.iter().try_for_each(|id| changes.add(env, &Body::Withdraw(*id)).map(drop))?;
+        self.abandons.iter().try_for_each(|id| changes.mark_abandoned(env, id))?;
+        changes.send(env, NodeSelection::All).map(drop)
     }
 }
 
 /// Returns true if a decision is about something that a file with this scope describes.
-fn is_in_scope(tenant: &TenantState, scope: Scope, decision: &Body) -> bool {
+pub(super) fn is_in_scope(tenant: &TenantState, scope: Scope, decision: &Body) -> bool {
     let place = |target: &Target| match (target, decision) {
         (Target::Quota(place) | Target::Policy(place) | Target::Role(_, place, _), _) => Some(*place),
         (Target::Client(keyring, _), _) => Some(Scope::Keyring(*keyring)),

@@ -15,6 +15,7 @@ use toml::Spanned;
 use super::format::{self, Class, VERSION};
 use super::operation::{Source, claim_options};
 use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, contains, in_seconds};
+use super::team_files;
 use crate::change::comparable;
 use crate::client::login::DEFAULT_MAX_AGE;
 use crate::client::{gateways, protocols};
@@ -49,6 +50,8 @@ const FIELDS: [(&str, &str); 10] = [
 pub(super) struct Wanted {
     /// The path of the part of the tenant that the file describes.
     pub scope: String,
+    /// The scopes in it that the file leaves to others.
+    pub except: BTreeSet<String>,
     /// Its `evidence` is empty, because entries are trusted by their source.
     pub setup: Setup,
     pub sources: Vec<(Source, EvidenceKind, Vec<Vec<u8>>)>,
@@ -125,6 +128,20 @@ impl TenantFile {
                 Err(error) => _ = wanted.without_gateways.insert(path.clone(), error),
             }
             wanted.setup.clients.insert(path.clone(), client);
+        }
+        for entry in &file.except {
+            let path = self.value(entry, "except", |path| scope(path, &wanted.setup, present))?;
+            if path == wanted.scope || !contains(&wanted.scope, &path) {
+                return Err(self.fault(entry, "except", "name a namespace or keyring below the file's scope"));
+            }
+            if let Some(inside) = team_files::entry_in(&wanted.setup, &path) {
+                return Err(self.fault(
+                    entry,
+                    "except",
+                    format!("this file has an entry for {inside}; move it to the other file"),
+                ));
+            }
+            wanted.except.insert(path);
         }
         Ok(wanted)
     }

@@ -2,12 +2,12 @@
 
 use std::fmt::Display;
 
-use keymesh_advisor::effects::Effects;
+use keymesh_advisor::effects::{Effects, Warning, warning_lines, with_messages};
 use keymesh_advisor::partial_state::PartialState;
 use serde::Serialize;
 
 use super::difference::{Action, Direction, Step};
-use super::proposals::{OtherProposal, ProposalState};
+use super::proposals::{Obsolete, OtherProposal, ProposalState};
 use super::singly::NOT_TRIED;
 use crate::change::Change;
 use crate::report::outcome::{SentReport, SentStatement, StatementStatus};
@@ -16,6 +16,9 @@ use crate::text::format::{count, list_words, printable};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
+
+/// The number of steps in the text that failed for the same reason.
+const MAX_FAILED: usize = 20;
 
 /// The state of a step. That of the whole file is the last one in this list that any step has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -54,6 +57,13 @@ pub(super) struct Review {
     /// The decisions of the file, before they are signed. Absent while some of them cannot be built.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub change: Option<Change>,
+    /// The warnings that the effects do not contain.
+    #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "with_messages")]
+    pub warnings: Vec<Warning>,
+    #[serde(flatten)]
+    pub obsolete: Obsolete,
+    #[serde(skip)]
+    pub prunes: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effects: Option<Effects>,
     /// True if the effects are unknown, because the signer's roles hide a part of the tenant.
@@ -91,7 +101,17 @@ impl Approvers {
 impl Review {
     /// Describes the effects. The approvers matter only while a step `is_open`.
     fn lines(&self, is_open: bool) -> Vec<String> {
-        let mut lines: Vec<String> = self.effects.iter().flat_map(Effects::lines).collect();
+        let mut lines = warning_lines(&self.warnings).texts();
+        lines.extend(self.effects.iter().flat_map(Effects::lines));
+        let Obsolete { abandons, fulfilled } = &self.obsolete;
+        lines.extend(
+            abandons
+                .iter()
+                .map(|id| format!("the approvers of {} see that this file does not ask for that change", short(id))),
+        );
+        lines.extend(
+            fulfilled.iter().map(|id| format!("your proposal {} ends, because a change has done the same", short(id))),
+        );
         if self.effects_hidden {
             lines.push(
                 "your roles do not show which machines lose or gain keys; that needs the role auditor".to_owned(),
@@ -236,7 +256,12 @@ impl Applied {
 
     /// Returns the steps, their effects and the other proposals as lines.
     pub fn lines(&self) -> Vec<String> {
-        let steps = self.steps.iter().flat_map(Entry::lines);
+        let fail_alike = |one: &Entry, next: &Entry| one.state == State::Failed && one.reason == next.reason;
+        let steps = self.steps.chunk_by(fail_alike).flat_map(|alike| {
+            let more = (alike.len() > MAX_FAILED)
+                .then(|| format!("{} failed for the same reason", count(alike.len() - MAX_FAILED, "more step")));
+            alike.iter().take(MAX_FAILED).flat_map(Entry::lines).chain(more)
+        });
         let is_open = self.steps.iter().any(|step| matches!(step.state, State::Differs | State::WaitsForAdmins));
         steps.chain(self.review.lines(is_open)).chain(self.other_proposals.iter().map(OtherProposal::line)).collect()
     }
@@ -260,7 +285,8 @@ impl Render for Applied {
             State::Kept | State::InEffect => format!("everything in the file is in effect in tenant {tenant}"),
             State::WaitsForNodes => format!("tenant {tenant} waits for its nodes; see `keymesh status`"),
             State::WaitsForAdmins => {
-                format!("tenant {tenant} waits for admins, who continue by applying the same file")
+                let prune = if self.review.prunes { " with --prune" } else { "" };
+format!("tenant {tenant} waits for admins, who continue by applying the same file{prune}")
             }
             State::Differs => format!("tenant {tenant} differs from the file; nothing was changed"),
             State::Blocked => format!("tenant {tenant} differs from the file in ways that `apply` does not change"),

@@ -162,7 +162,7 @@ pub(super) fn contains(scope: &str, path: &str) -> bool {
 }
 
 impl Setup {
-    /// Returns the setup of a tenant, without the roles that follow from its clients.
+    /// Returns the setup of a tenant.
     ///
     /// # Errors
     /// [`ErrorKind::Ambiguous`] if paths do not identify its namespaces and keyrings.
@@ -187,7 +187,7 @@ impl Setup {
                 setup.policies.insert(path(scope), texts.into_iter().collect());
             }
         }
-        for grant in tenant.grants().iter().filter(|grant| !gateways::is_assigned(grant)) {
+        for grant in tenant.grants() {
             let key = RoleKey { scope: path(&grant.scope), holder: grant.principal, role: grant.role };
             let new = Holding { name: grant.name.clone(), until: grant.until.map(in_seconds) };
             // Of several assignments, the longest counts.
@@ -216,6 +216,16 @@ impl Setup {
             setup.clients.insert(client_path(tenant, new), client);
         }
         Ok(setup)
+    }
+
+    /// Returns true if a role follows from one of the clients, so that a file need not name it.
+    pub(super) fn implies(&self, RoleKey { scope, holder, role }: &RoleKey, holding: &Holding) -> bool {
+        let needs_it = |(path, client): (&String, &Client)| {
+            path.rsplit_once('/').is_some_and(|(keyring, _)| keyring == scope)
+                && client.gateways.contains(holder)
+                && client.operations.iter().any(gateways::is_writing)
+        };
+        *role == Role::KeyMaker && holding.name == gateways::role_name(holder) && self.clients.iter().any(needs_it)
     }
 
     pub(super) fn has_scope(&self, path: &str) -> bool {

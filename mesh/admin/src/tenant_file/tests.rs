@@ -94,6 +94,38 @@ fn an_exported_file_changes_nothing_however_it_is_saved() {
 }
 
 #[test]
+fn pruning_leaves_out_the_scopes_of_other_files() {
+    let (tenant, ..) = furnished();
+    let found = steps(&tenant, &format!("{START}except = ['dev']"), Extras::Prune).expect("valid");
+    assert!(found.len() == 2 && !found.concat().contains("dev"), "{found:?}");
+    for wrong in ["['/']", "['deb']", "['dev']\n[policies.'dev/disks']\ntext = ''"] {
+        assert_eq!(
+            steps(&tenant, &format!("{START}except = {wrong}"), Extras::Prune).expect_err(wrong).kind,
+            ErrorKind::Content
+        );
+    }
+}
+
+#[test]
+fn a_gateways_role_without_a_client_is_exported_and_pruned() {
+    let ((mut tenant, scope), principal) = (tenant(), key_of("gw").principal());
+    let name = crate::client::gateways::role_name(&principal);
+    decide(
+        &mut tenant,
+        &Body::AssignRoles(NewRoles { principal, name, scope, roles: vec![Role::KeyMaker], until: None }),
+    );
+    assert!(export::of(&mut present(&tenant)).expect("no conflict").toml.contains("key-maker"));
+    assert_eq!(steps(&tenant, START, Extras::Prune).expect("valid").len(), 1);
+}
+
+#[test]
+fn many_steps_that_fail_alike_are_counted() {
+    let step = Step { subject: "role".into(), direction: Direction::Add, details: Vec::new(), action: Action::Hidden };
+    let failed = (0..1000).map(|_| report::planned(&step).ended(State::Failed, "too many"));
+    assert_eq!(Applied::new("acme", failed.collect()).lines()[20..], ["980 more steps failed for the same reason"]);
+}
+
+#[test]
 fn only_pruning_removes_rights() {
     let (tenant, ..) = furnished();
     for (extras, state) in [(Extras::Keep, "kept"), (Extras::Prune, "differs")] {

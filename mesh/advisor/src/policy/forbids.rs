@@ -16,7 +16,7 @@ fn forbids(policy: &Policy) -> BTreeSet<String> {
     policy.policies().filter(|rule| rule.effect() == Effect::Forbid).map(canonical).collect()
 }
 
-fn canonical(policy: &cedar_policy::Policy) -> String {
+pub(super) fn canonical(policy: &cedar_policy::Policy) -> String {
     let bare = policy.to_json().ok().and_then(|mut json| {
         json.as_object_mut()?.remove("annotations");
         cedar_policy::Policy::from_json(None, json).ok()

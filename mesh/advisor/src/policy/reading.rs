@@ -52,6 +52,12 @@ impl NamedValues {
         Self(policy.policies().filter_map(Reading::of).flat_map(|reading| reading.values).collect())
     }
 
+    /// Reads only the permits of a policy.
+    pub(crate) fn of_permits(policy: &keymesh_mesh::policy::Policy) -> Self {
+        let permits = policy.policies().filter(|rule| rule.effect() == cedar_policy::Effect::Permit);
+        Self(permits.filter_map(Reading::of).flat_map(|reading| reading.values).collect())
+    }
+
     /// Returns the values that rules compare with an attribute such as `launched_by`, or their objects of a kind such as `Key`.
     pub fn of_attribute<'v>(&'v self, attribute: &'v str) -> impl Iterator<Item = &'v str> {
         self.0.iter().filter(move |(name, _)| name == attribute).map(|(_, value)| value.as_str())

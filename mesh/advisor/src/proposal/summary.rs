@@ -187,6 +187,9 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             format!("trust evidence of kind {} signed by {of}", root.kind)
         }
         Body::DistrustEvidence(certificate) => {
+            if let Some(change) = document.and_then(|document| super::list::marked_change(document, body)) {
+                return format!("note that a later file does not ask for change {}", short(&change));
+            }
             let sha256 = certificate.to_string();
             format!("distrust the certificate or key with SHA-256 {}", sha256.trim_start_matches("blob_"))
         }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::assessment;
 use keymesh_advisor::paths::{joined, keyring_path};
 use keymesh_advisor::proposal::PolicyOrder;
-use keymesh_advisor::proposal::outdated::Outdated;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::{Document, TenantState};
@@ -76,7 +77,7 @@ impl InboxExcerpt {
         };
         let people = former_and_present(document).into_iter().rev().map(|person| (person.principal, person.name));
         Self {
-            proposals: tenant.pending.iter().map(signed).collect(),
+            proposals: Proposal::all(document).map(|proposal| signed(proposal.support)).collect(),
             held: held(tenant).collect(),
             awaited_admins: tenant.awaited_denials(),
             people: people.collect(),
@@ -89,8 +90,7 @@ impl InboxExcerpt {
     /// # Errors
     /// [`Code::TooLarge`](keymesh_wire::error::Code::TooLarge).
     pub fn limited(document: &Document) -> Result<Self, WireError> {
-        let pending = document.tenant().into_iter().flat_map(|tenant| &tenant.pending);
-        let (ids, mut bytes) = (Vec::from_iter(pending.map(|pending| pending.statement)), 0);
+        let (ids, mut bytes) = (Vec::from_iter(Proposal::all(document).map(|proposal| proposal.id())), 0);
         for envelope in ids.iter().filter_map(|id| document.graph().envelope(id)) {
             bytes += envelope.len();
             if bytes > PAGE_BYTES || ids.len() > MAX_COMPARED {
@@ -98,8 +98,8 @@ impl InboxExcerpt {
             }
         }
         // The excerpt has no field for this, and a client would endorse the proposal.
-        if Outdated::is_any(document, &ids) {
-            return Err(needs_document("a pending proposal is outdated"));
+        if assessment::needs_document(document) {
+            return Err(needs_document("a pending proposal is outdated or has a warning"));
         }
         Ok(Self::of(document))
     }

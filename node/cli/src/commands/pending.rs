@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
+use keymesh_admin::proposal::closed::ClosedChange;
 use keymesh_admin::report::pending::PendingList;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::places::Places;
@@ -46,9 +47,12 @@ pub fn run(env: &Env, proposals: &Proposals) -> Result<Output, AdminError> {
 /// Lists the pending proposals with everything that each would change.
 fn list(env: &Env) -> Result<Output, AdminError> {
     let mut places = Places::read(env)?;
-    let (mut proposals, mut entries) = (Vec::new(), Vec::new());
+    let (mut proposals, mut entries, mut closed) = (Vec::new(), Vec::new(), Vec::new());
+    // Only tenants have changes, and reading one has loaded the key.
+    let me = (places.read.len() > 1).then(|| env.signer()).transpose()?.map(|signer| signer.principal());
     for place in &places.read {
-        for listed in place.listed().map(|pending| proposal::in_place(place, pending, places.mesh())) {
+        closed.extend(me.iter().flat_map(|me| ClosedChange::of_author(place.document(), me, &place.names, env.now())));
+        for (_, listed) in proposal::in_place(place, places.mesh(), env.now()) {
             entries.push(to_json(&listed));
             entries.extend(proposal::step_entries(place.document(), &listed));
             proposals.push(listed);
@@ -60,6 +64,10 @@ fn list(env: &Env) -> Result<Output, AdminError> {
     }
     let mut output = Output::of(&PendingList { pending: proposals, unread: places.gaps() }, Detail::Summary);
     output.json["pending"] = entries.into();
+    if !closed.is_empty() {
+        output.json["closed"] = to_json(&closed);
+        output.text.extend(closed.iter().map(|change| format!("\nnote: {change}")));
+    }
     if places.read.iter().filter_map(|place| place.document().tenant()).any(|tenant| approval::is_required(tenant)) {
         output.text.push_str("\nmachines that wait for approval are not proposals; see `keymesh inbox`");
     }

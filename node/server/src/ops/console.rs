@@ -187,7 +187,10 @@ impl Node {
         ids: Vec<StatementId>,
     ) -> Result<Vec<(Change, Lines)>, WireError> {
         let proposals = self.proposals(caller, ids).await?.into_iter();
-        self.search(move || proposals.map(|(change, details)| (change, details.finish().lines)).collect()).await
+        self.search(move || {
+            proposals.map(|(change, details)| (change, details.finish_at(clock::now().wall).lines)).collect()
+        })
+        .await
     }
 
     /// Returns the names of nodes and people, for callers who may see the whole tenant.

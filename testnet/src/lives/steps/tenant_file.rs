@@ -53,6 +53,16 @@ fn propose(life: &mut Life) -> Result<(), Fault> {
     let key = format!("--as=people/{ci}.key");
     life.keymesh("ann").with(["--json", &key]).json(line.split(' '))?;
     life.must_agree(&line)?;
+    life.write("team.toml", &format!("{tenant}\nscope = '{team}'\n[quotas]\n{team} = 4\n"))?;
+    life.say(format!("ann applies a file with a quota of 4 keys, and {ci} reverts it"));
+    let of_admin = life.keymesh("ann").run(["--json", "apply", "team.toml"])?.printed().value;
+    if of_admin["state"] == "waits-for-admins" {
+        apply(life, 3, "in-effect")?;
+        let inbox = life.must("bob", "inbox")?.value.to_string();
+        Check::Effect.require(inbox.contains("abandoned"), format!("the inbox does not show the revert: {inbox}"))?;
+    }
+    life.write("team.toml", &format!("{tenant}\nscope = '{team}'\n[quotas]\n{team} = 3\n"))?;
+    life.must("ann", "apply team.toml")?;
     let last = apply(life, 3, "in-effect")?;
     Check::Effect.require(list(&last["other_proposals"]).is_empty(), format!("a proposal remains: {last}"))
 }

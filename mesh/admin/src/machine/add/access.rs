@@ -50,9 +50,7 @@ impl Needs {
             let (permit, scope) = (owners::ensure_permit(env, part, keyring, self.is_wanted)?, Scope::Keyring(keyring));
             let written = permits::scopes_with_rules_around(part.tenant(), &scope);
             let is_exception = permit.policy.is_some() && self.is_exception(part, &written);
-            // An exception for this machine lets no other owner bypass anything.
-            let bypass = owners::bypassed(part.tenant(), &scope, &written).filter(|_| is_exception);
-            access.notes = permit.warnings.into_iter().filter(|note| Some(note) != bypass.as_ref()).collect();
+            access.notes = permit.warnings;
             if is_exception {
                 let launcher = self.enrolled.as_ref().map_or(&self.launcher, |facts| &facts.launched_by);
                 let (line, path) =
@@ -195,7 +193,6 @@ impl Needs {
         match permit.as_deref() {
             Some(FOR_OWNERS) => {
                 access.words.push(format!("adds a permit for owners to the policy of {ring}, to let {verdict}"));
-                access.notes.extend(owners::bypassed(tenant, &scope, &permits::scopes_with_other_rules(tenant, key)));
             }
             Some(_) => access.words.push(format!("adds a permit to the policy of {ring}, to let {verdict}")),
             None if machine.is_assigned => access.notes.push(format!("as its owner, the policies let {verdict}")),

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::machine::permits::{self, Permit};
 use crate::proposal;
-use crate::session::partial_tenant::excerpts::VerifiedProposal;
+use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::text::format::count;
 use crate::text::ids::short;
 
@@ -23,15 +23,12 @@ pub(super) struct PendingChange {
 }
 
 /// Returns the proposals about a machine.
-pub(super) fn about(
-    machine: &MachineExcerpt,
-    tenant: &PartialState,
-    proposals: &[VerifiedProposal],
-) -> Vec<PendingChange> {
-    let change = |VerifiedProposal { statement, pending, .. }: &VerifiedProposal| {
-        let effect = match statement.body()? {
+pub(super) fn about(machine: &MachineExcerpt, tenant: &PartialState, undecided: &Undecided) -> Vec<PendingChange> {
+    let change = |(VerifiedProposal { pending, .. }, decision): (&VerifiedProposal, &Body)| {
+        let effect = match decision {
             Body::Lift(targets) if targets.contains(&machine.first_revocation()?.statement) => "lifts its revocation",
             Body::SetOwner(new) if new.owner.as_ref()?.instance == machine.instance => "assigns a key to it",
+            Body::LendKey(loan) if loan.machine.instance == machine.instance && loan.until.0 > 0 => "lends a key to it",
             body if !machine.keys.is_empty() && proposal::permits_owners(body, tenant).is_some() => {
                 "lets owners get their keys"
             }
@@ -49,7 +46,7 @@ pub(super) fn about(
         let missing_endorsements = pending.required.saturating_sub(pending.persons.len());
         Some(PendingChange { statement: pending.statement, effect, missing_endorsements })
     };
-    proposals.iter().filter_map(change).collect()
+    undecided.decisions().filter_map(change).collect()
 }
 
 impl fmt::Display for PendingChange {
@@ -85,7 +82,7 @@ mod tests {
         let lift = tenant.sign("ann", &Body::Lift(vec![revocation]));
         let held = FetchedDocument::unread(tenant.document);
         let mut part = PartialTenant::of_document(FetchedTenant { held, doors: Vec::new() });
-        let proposals = part.undecided().expect("the proposals").proposals;
+        let proposals = part.undecided().expect("the proposals");
         let found = ["join:new", "join:old", "join:other"].map(|instance| {
             let changes = about(&part.machine(instance).expect("an excerpt"), part.tenant(), &proposals);
             changes.iter().map(|change| change.statement).collect::<Vec<_>>()

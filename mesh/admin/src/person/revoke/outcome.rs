@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
@@ -86,8 +87,7 @@ pub struct ChangedRight {
 impl ChangedRight {
     pub fn of(document: &Document, statement: StatementId, what: String, names: &Names) -> Self {
         let status = status_of(document, &statement);
-        let pending = document.mesh().map(|mesh| &mesh.pending).or(document.tenant().map(|tenant| &tenant.pending));
-        let pending = pending.into_iter().flatten().find(|pending| pending.statement == statement);
+        let pending = Proposal::find(document, &statement).map(|proposal| proposal.support);
         let removed = document.graph().get(&statement).and_then(|statement| match statement.body()? {
             Body::RemoveAdmin(who) => Some(*who),
             _ => None,

@@ -1,9 +1,9 @@
 //! The state that a change set builds on.
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_entries::custody::count_before;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::sign::Signer;
@@ -59,7 +59,7 @@ pub trait BaseState {
 
     /// Returns true if a change with steps waits for admins or for a block.
     fn has_open_change(&self) -> bool {
-        self.tenant().whole().is_none_or(|whole| whole.pending.iter().any(Pending::is_change))
+        self.whole_document().is_none_or(|document| Proposal::all(document).any(|one| one.support.is_change()))
     }
 
     /// Returns the whole document, and reads it if necessary. In that case, nothing may have been signed yet.

@@ -1,6 +1,8 @@
 //! Signs a [`Change`] as a chain of steps with a proposal, and follows up on it.
 
-use keymesh_advisor::proposal::outdated::Outdated;
+use keymesh_advisor::effects::Warning;
+use keymesh_advisor::proposal::fate::Fate;
+use keymesh_advisor::proposal::list::{Proposal, abandonment};
 use keymesh_wire::body::{Body, ChangeProposal, Scope, Step};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::limits::{CHANGE_STEPS, PARENTS};
@@ -38,18 +40,15 @@ impl<G: BaseState> ChangeSet<G> {
             if change.steps.iter().all(is_done) {
                 return self.add_all(env, &change.steps).map(drop);
             }
-            if let Some(single) = equal_proposal::waiting(document, &change).filter(|_| only_proposes) {
-                self.changes.push(Item { signed: None, equal: Some(single) });
-                return Ok(());
-            }
             if only_proposes || self.equal_change(env, &change).is_some() {
-                return self.add_change(env, &change, None);
+                let warnings = self.assess(env, decision);
+                return self.add_change(env, &change, None).map(|()| self.warn(env, warnings));
             }
         }
         self.add(env, decision).map(drop)
     }
 
-    /// Signs a change, which may come from the file with this scope. If an equal one is open, an admin endorses that instead, and a
+    /// Signs a change, which may come from the file with this scope. If an equal proposal waits, an admin endorses that instead, and a
     /// proposer signs nothing. The document is folded once, whatever the number of steps.
     ///
     /// # Errors
@@ -60,11 +59,22 @@ impl<G: BaseState> ChangeSet<G> {
             return Err(AdminError::usage(what).hint("split it into files with a `scope`"));
         }
         let who = self.signer.principal();
-        let item = match self.equal_change(env, change) {
+        let single = || equal_proposal::waiting(self.held.whole_document()?, change);
+        let mut equal = self.equal_change(env, change).or_else(single);
+        let open = equal.as_ref().and_then(|equal| Proposal::find(self.held.whole_document()?, &equal.statement.id()));
+        let (own, others): (Vec<_>, Vec<_>) = open.iter().flat_map(Proposal::abandoned_by).partition(|by| *by == who);
+        if !others.is_empty() {
+            self.warn(env, vec![Warning::Abandoned { by: principal_names(env, self.held.tenant()).sorted(&others) }]);
+        }
+        // Only a signature ends the signer's mark, and a proposer cannot endorse.
+        equal.take_if(|_| !own.is_empty() && !self.held.tenant().is_admin(&who));
+        let item = match equal {
             Some(equal) => {
                 // Signatures under equal changes add up, so a new one could complete the outdated one.
                 let id = equal.statement.id();
-                if let Some(outdated) = self.held.whole_document().and_then(|document| Outdated::of(document, &id)) {
+                if let Some(outdated) =
+                    self.held.whole_document().and_then(|document| Fate::of(document, &id).outdated())
+                {
                     return Err(crate::proposal::refusal(&equal.statement, outdated));
                 }
                 let endorses = self.held.tenant().is_admin(&who) && !equal.persons.contains(&who);
@@ -76,6 +86,23 @@ impl<G: BaseState> ChangeSet<G> {
         };
         self.changes.push(item);
         self.whole = Some(change.clone());
+        Ok(())
+    }
+
+    /// Tells the approvers of an open change that the signer's file does not ask for it.
+    pub(crate) fn mark_abandoned(&mut self, env: &Env, change: &StatementId) -> Result<(), AdminError> {
+        let document = self.held.read_whole(env)?;
+        let block = document.blocks().last().map_or(document.id().into(), |block| block.proposal);
+        let mut parents = document.graph().parents_for(&self.signer.principal());
+        parents.truncate(PARENTS - 1);
+        parents.push(block);
+        let step = Body::Step(Step::new(block, abandonment(change)));
+        let mark = CheckedStatement::sign_by(&step, Some(document.id()), parents, env.now(), &*self.signer)?;
+        document.insert(mark.clone());
+        document.refold();
+        // In the journal, it would pass for a denial.
+        self.is_journaled = false;
+        self.changes.push(Item { signed: Some(mark), equal: None });
         Ok(())
     }
 
@@ -93,8 +120,7 @@ impl<G: BaseState> ChangeSet<G> {
     /// Returns an open proposal with the same steps.
     fn equal_change(&self, env: &Env, change: &Change) -> Option<EqualProposal> {
         let (document, tenant) = (self.held.whole_document()?, self.held.tenant().whole()?);
-        let pending =
-            tenant.pending.iter().find(|one| one.is_change() && change.is_proposed_by(document, &one.statement))?;
+        let pending = Proposal::all(document).find(|one| change.is_proposed_by(document, &one.id()))?.support;
         Some(EqualProposal {
             statement: document.graph().get(&pending.statement)?.clone(),
             by: principal_names(env, tenant).name(&pending.author),

@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::PolicyOrder;
+use keymesh_advisor::proposal::fate::Fates;
+use keymesh_advisor::proposal::list::decisions_of;
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
 use keymesh_client::query::query;
@@ -131,6 +133,8 @@ pub struct VerifiedProposal {
     pub statement: CheckedStatement,
     pub pending: Pending,
     pub order: PolicyOrder,
+    /// Its only decision, or its steps. Empty if it is outdated, and absent for a change in an excerpt.
+    decisions: Option<Vec<Body>>,
 }
 
 impl Undecided {
@@ -143,7 +147,8 @@ impl Undecided {
             let statement = CheckedStatement::from_bytes(&envelope).ok().filter(|one| one.document() == document)?;
             let kind = statement.body().map_or("unknown", |body| body.kind());
             let pending = Pending { statement: statement.id(), kind, author: statement.author(), persons, required };
-            Some(VerifiedProposal { statement, pending, order })
+            let decisions = (!pending.is_change()).then(|| statement.body().into_iter().cloned().collect());
+            Some(VerifiedProposal { statement, pending, order, decisions })
         };
         Some(Self {
             proposals: proposals.into_iter().map(verify).collect::<Option<_>>()?,
@@ -159,9 +164,19 @@ impl Undecided {
         self.proposals.iter().filter(|one| one.pending.persons.len() < one.pending.required)
     }
 
+    /// Returns the decisions that can still take effect. Call [`Undecided::with_steps`] first if no step may be missing.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = (&VerifiedProposal, &Body)> {
+        self.proposals.iter().flat_map(|one| one.decisions.iter().flatten().map(move |decision| (one, decision)))
+    }
+
+    /// Fails with [`insufficient`] if a change waits whose steps were not read.
+    pub(crate) fn with_steps(self) -> Result<Self, AdminError> {
+        if self.proposals.iter().all(|one| one.decisions.is_some()) { Ok(self) } else { Err(insufficient()) }
+    }
+
     /// Returns the proposed policies.
     pub fn policies(&self) -> impl Iterator<Item = (&VerifiedProposal, &NewPolicy)> {
-        self.proposals.iter().filter_map(|proposal| match proposal.statement.body()? {
+        self.decisions().filter_map(|(proposal, decision)| match decision {
             Body::SetPolicy(policy) => Some((proposal, policy)),
             _ => None,
         })
@@ -245,7 +260,14 @@ impl PartialTenant {
             |session, path| session.get_json(&format!("{path}/inbox")),
             |document| Ok(InboxExcerpt::of(document)),
         )?;
-        let undecided = Undecided::verify(self.tenant().id().into(), excerpt).ok_or_else(insufficient)?;
+        let mut undecided = Undecided::verify(self.tenant().id().into(), excerpt).ok_or_else(insufficient)?;
+        if let Source::Whole(held) = &self.source {
+            let fates = Fates::of(&held.document);
+            for VerifiedProposal { pending: Pending { statement: id, .. }, decisions, .. } in &mut undecided.proposals {
+                let can_act = fates.fate(id).can_act();
+                *decisions = Some(decisions_of(&held.document, id).into_iter().filter(|_| can_act).cloned().collect());
+            }
+        }
         if matches!(&self.source, Source::Quorum(quorum) if !undecided.is_in(quorum.overview())) {
             return Err(insufficient());
         }

@@ -71,6 +71,23 @@ fn an_ended_membership_is_renewed_by_commands_and_by_the_service() {
 }
 
 #[test]
+fn exactly_the_announced_members_lose_their_keys_after_a_term() {
+    let scene = Scene::new(Account::Gcp, "--term 10s");
+    let machine = scene.start(1);
+    ok(&machine, &scene.join("data.img"));
+    for (option, loses) in [("--hourly 7", false), ("--account gcp:exmaple-project", true)] {
+        ok(&machine, "renew");
+        let warnings = scene.admin(&format!("fleet add web {option}"))["command_warnings"].to_string();
+        let end = end(&machine);
+        // On a busy computer, the term can end before the command has assessed the change.
+        let named = if wall_now().0 < end { &machine.instance } else { "cannot renew" };
+        assert_eq!(warnings.contains(named), loses, "{warnings}");
+        thread::sleep(Duration::from_millis((end + 500).saturating_sub(wall_now().0)));
+        if loses { fails(&machine, TEST, "fleet-account") } else { drop(ok(&machine, TEST)) }
+    }
+}
+
+#[test]
 fn a_member_boots_without_its_issuer_and_its_initramfs_can_renew() {
     let scene = Scene::new(aws(), "");
     let Account::Aws(sts) = &scene.account else { unreachable!() };

@@ -183,6 +183,67 @@ fn a_ci_proposes_and_admins_see_who_loses_keys() {
 }
 
 #[test]
+fn approvers_see_that_a_later_file_has_abandoned_a_change() {
+    let scene = Scene::without_fleet();
+    scene.add_with_roles("ci", "proposer auditor");
+    scene.add_bob();
+    scene.write("old.toml", "version = 1\ntenant = 'acme'\nscope = 'shop'");
+    scene.write("new.toml", "version = 1\ntenant = 'acme'\nscope = 'shop'\n[quotas]\nshop = 5");
+    scene.typed("admin", "apply new.toml --prune", "y\n", 7, "the same file with --prune");
+    for (person, file, status) in
+        [("ci", "old", 0), ("ci", "new", 7), ("ci", "old", 0), ("ci", "new", 7), ("bob", "old", 0)]
+    {
+        scene.applied(person, &format!("{file}.toml --prune"), status);
+        let pending = &scene.admin("pending")["pending"][0];
+        let is_marked = pending["details"]["warnings"][0]["kind"] == "abandoned";
+        assert_eq!((is_marked, &pending["have"]), (file == "old", &json!(1)), "{person}, {file}: {pending}");
+    }
+    let id = scene.admin("pending")["pending"][0]["statement"].clone();
+    scene.typed("bob", &format!("endorse {}", text(&id)), "n\n", 1, "may have been reverted");
+    scene.applied("bob", "new.toml", 0);
+
+    // A file agrees to an equal single proposal, and ends those that it has carried out.
+    scene.admin("namespace quota shop 6");
+    scene.write("new.toml", "version = 1\ntenant = 'acme'\nscope = 'shop'\n[quotas]\nshop = 6");
+    scene.applied("bob", "new.toml", 0);
+    scene.admin("namespace quota shop 7");
+    let policy = "[policies.shop]\ntext = 'permit (principal, action, resource) when { context.owns };'";
+    scene.write("new.toml", &format!("version = 1\ntenant = 'acme'\nscope = 'shop'\n[quotas]\nshop = 7\n{policy}"));
+    [("admin", 7), ("bob", 0), ("admin", 0)]
+        .into_iter()
+        .for_each(|(person, status)| drop(scene.applied(person, "new.toml", status)));
+    assert_eq!(scene.count("pending", "pending"), 0);
+
+    // The tenant's own file leaves the team alone.
+    scene.write("tenant.toml", "version = 1\ntenant = 'acme'");
+    assert!(!scene.apply("admin", "tenant.toml --prune --check", 7, "differs").contains(&"policy of shop".to_owned()));
+}
+
+#[test]
+fn a_former_gateway_loses_its_role_with_the_last_endorsement() {
+    let scene = Scene::without_fleet();
+    let [old, new] = ["old", "new"].map(|name| scene.mesh.net.new_person(name).expect("a key").to_string());
+    scene.admin("keyring create payments/app --class quorum");
+    scene.admin(&format!(
+        "client add payments/app web --protocol vault --operations write --gateway {old} --out web.env"
+    ));
+    scene.add_bob();
+    let (file, holders) =
+        (scene.exported(), || [&old, &new].map(|agent| scene.admin("role list").to_string().contains(agent)));
+    scene.admin(&format!("client add payments/app web --gateway {new}"));
+    assert_eq!(holders(), [true, false]);
+    for proposal in scene.admin("pending")["pending"].as_array().expect("a list") {
+        scene.typed("bob", &format!("endorse {}", text(&proposal["statement"])), "y\n", 0, "in effect");
+    }
+    assert_eq!(holders(), [false, true]);
+    scene.write("tenant.toml", &file);
+    [("admin", 7), ("bob", 0)]
+        .into_iter()
+        .for_each(|(person, status)| drop(scene.applied(person, "tenant.toml", status)));
+    assert_eq!(holders(), [true, false]);
+}
+
+#[test]
 fn a_renamed_issuer_stays_until_its_successor_is_in_effect() {
     let scene = Scene::without_fleet();
     let file = |issuer: &str| {

@@ -12,6 +12,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
 use keymesh_wire::body::Body;
@@ -63,7 +64,7 @@ impl Journal {
         let (graph, mut found) = (document.graph(), PendingTwins::default());
         for decision in self.lost_in(document) {
             let who = decision.signature.author();
-            let supported = pending(document).iter().filter(|one| one.persons.contains(&who));
+            let supported = pending(document).filter(|one| one.persons.contains(&who));
             for twin in supported.filter_map(|one| graph.get(&one.statement)) {
                 if !self.is_twin_in_any_form(document, decision, twin) || is_agreed(document, twin) {
                     continue;
@@ -174,8 +175,7 @@ pub(super) fn support(
         twins.iter().any(|twin| twin.id() == one.statement) && !one.persons.contains(&decision.signature.author())
     };
     // All admins choose alike, so that their endorsements meet.
-    let best =
-        pending(document).iter().filter(is_of_others).max_by_key(|one| (one.persons.len(), Reverse(one.statement)));
+    let best = pending(document).filter(is_of_others).max_by_key(|one| (one.persons.len(), Reverse(one.statement)));
     best.map(|one| Step::Endorse(one.statement))
 }
 
@@ -247,10 +247,9 @@ fn is_live(document: &Document, proposal: &CheckedStatement) -> bool {
 }
 
 fn is_pending(document: &Document, proposal: &CheckedStatement) -> bool {
-    pending(document).iter().any(|one| one.statement == proposal.id())
+    pending(document).any(|one| one.statement == proposal.id())
 }
 
-fn pending(document: &Document) -> &[Pending] {
-    let of_mesh = document.mesh().map(|mesh| &mesh.pending[..]);
-    of_mesh.or_else(|| Some(&document.tenant()?.pending[..])).unwrap_or_default()
+fn pending(document: &Document) -> impl Iterator<Item = &Pending> {
+    Proposal::all(document).map(|proposal| proposal.support)
 }

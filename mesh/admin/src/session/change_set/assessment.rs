@@ -1,0 +1,72 @@
+//! Gives the author of a decision the warnings that its approvers will see.
+
+use std::mem::discriminant;
+
+use keymesh_advisor::assessment::Case;
+use keymesh_advisor::effects::Warning;
+use keymesh_wire::body::Body;
+use keymesh_wire::kinds::EndorsementRule;
+
+use super::{BaseState, ChangeSet};
+use crate::session::author::with_former;
+use crate::session::env::Env;
+use crate::text::format::{count, printable};
+use crate::text::names::Names;
+use crate::warning::WarningKind;
+
+/// The number of warnings of one kind that a decision prints.
+const MAX_SHOWN: usize = 20;
+
+impl<G: BaseState> ChangeSet<G> {
+    /// Selects the warnings that the command prints in its own words. Scripts still get them.
+    pub(crate) fn leave_to_command(&mut self, is_left: fn(&Warning) -> bool) {
+        self.is_left_to_command = is_left;
+    }
+
+    /// Returns the warnings about the decisions so far.
+    pub(crate) fn warnings(&self) -> &[Warning] {
+        &self.warnings
+    }
+
+    /// Assesses a decision before it is signed. Revocations and the denials that return after a restore do not wait for this.
+    pub(super) fn assess(&self, env: &Env, decision: &Body) -> Vec<Warning> {
+        if decision.endorsement_rule() == EndorsementRule::Single || !self.is_journaled {
+            return Vec::new();
+        }
+        let case = match self.held.whole_document() {
+            Some(document) => Case::of_decision(document, decision, &with_former(Names::default(), document)),
+            None => Case::in_part(self.held.tenant(), decision),
+        };
+        case.assess(env.now()).all_warnings()
+    }
+
+    /// Passes warnings to people and to scripts.
+    pub(super) fn warn(&mut self, env: &Env, warnings: Vec<Warning>) {
+        for same in warnings.chunk_by(|one, next| discriminant(one) == discriminant(next)) {
+            let more = (same.len() > MAX_SHOWN)
+                .then(|| format!("{} of this kind", count(same.len() - MAX_SHOWN, "more warning")));
+            for message in same.iter().take(MAX_SHOWN).map(|warning| printable(&warning.to_string())).chain(more) {
+                match (self.is_left_to_command)(&same[0]) {
+                    true => env.note_warning(kind_of(&same[0]), message),
+                    false => env.warn(kind_of(&same[0]), message),
+                }
+            }
+        }
+        self.warnings.extend(warnings);
+    }
+}
+
+fn kind_of(warning: &Warning) -> WarningKind {
+    match warning {
+        Warning::Bypass { .. }
+        | Warning::ForbidRemoved { .. }
+        | Warning::ForeignCertificate { .. }
+        | Warning::LoanStays { .. }
+        | Warning::PreviousOwnerKeepsKey { .. }
+        | Warning::SignatureRevives { .. }
+        | Warning::TokenRule { .. } => WarningKind::WiderAccess,
+        Warning::OwnerIsActive { .. } | Warning::KeyInUseAgain { .. } => WarningKind::LossOfKeys,
+        Warning::Rival { .. } | Warning::Abandoned { .. } | Warning::Predates { .. } => WarningKind::Conflict,
+        _ => WarningKind::LostAccess,
+    }
+}

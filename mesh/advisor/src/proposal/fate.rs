@@ -1,0 +1,383 @@
+//! The fate of a proposal: whether it waits, can still act, has acted, or has closed.
+//!
+//! Nodes close a change if one of its objects changes. They close no single proposal, and no change for what it only relies on. Such
+//! proposals are [outdated](Outdated), and commands refuse to endorse them. That check is not atomic: two decisions that complete at
+//! the same time can still cross.
+
+mod in_effect;
+mod words;
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_mesh::state::Document;
+use keymesh_wire::body::{Body, Role, Scope, Target};
+use keymesh_wire::ids::StatementId;
+use keymesh_wire::kinds::{EndorsementRule, Order};
+use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::Millis;
+use serde::Serialize;
+
+pub use self::in_effect::{contradicts, holds};
+use super::list::{Proposal, as_steps, decisions_of};
+use super::objects::{Object, touched};
+
+/// The time for which nodes count a signature.
+const SIGNATURE_LIFE: Millis = Millis::seconds(30 * 24 * 3600);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// It takes effect with further endorsements.
+    Lacks {
+        have: usize,
+        required: usize,
+    },
+    /// Nodes still list it, but no one should endorse it.
+    Outdated(Outdated),
+    /// It waits for a block.
+    Agreed,
+    InEffect,
+    /// Admins agreed, but another decision determines one of its objects.
+    Overridden,
+    Closed(Closed),
+    /// It is unknown, or its author had no right to it.
+    Void,
+}
+
+/// The reason why no one should endorse a waiting proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(tag = "reason", rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Outdated {
+    /// Its author had not seen the effect of a decision about the same object.
+    Changed {
+        by: StatementId,
+        kind: &'static str,
+    },
+    /// The same, for one step of a change. Steps count from 1.
+    StepChanged {
+        step: usize,
+        by: StatementId,
+        kind: &'static str,
+    },
+    /// It is a reshare whose epoch has passed. Clients without a memory of that epoch would trust its committee.
+    Overtaken,
+    /// It is a single proposal, and a later change has done all that it asks for.
+    Fulfilled {
+        by: StatementId,
+    },
+    Expired,
+}
+
+/// The reason why a proposal no longer waits, although it never took effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(tag = "reason", rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Closed {
+    Withdrawn,
+    /// Another decision about one of its objects came first.
+    Changed {
+        by: StatementId,
+        kind: &'static str,
+    },
+    Expired,
+    AuthorLostRight,
+    /// The reason is not known. Restores and transfers of keys close changes, too.
+    Other,
+}
+
+impl Fate {
+    pub fn of(document: &Document, id: &StatementId) -> Self {
+        Fates::of(document).fate(id)
+    }
+
+    /// Returns what the signatures alone say, without comparing the statement with others.
+    pub fn by_signatures(document: &Document, id: &StatementId) -> Self {
+        let (graph, authority) = (document.graph(), document.authority());
+        let (Some(index), Some(body)) = (graph.index(id), graph.get(id).and_then(CheckedStatement::signed_body)) else {
+            return Self::Void;
+        };
+        if !authority.is_valid(index) {
+            Self::Void
+        } else if authority.is_closed(index) {
+            Self::Closed(Closed::Other)
+        } else if body.endorsement_rule() == EndorsementRule::Single || authority.is_effective(index) {
+            Self::InEffect
+        } else if authority.is_agreed(index) {
+            Self::Agreed
+        } else {
+            let support = authority.support(index);
+            Self::Lacks { have: support.persons.len(), required: support.required }
+        }
+    }
+
+    pub fn outdated(self) -> Option<Outdated> {
+        if let Self::Outdated(outdated) = self { Some(outdated) } else { None }
+    }
+
+    /// Returns true if it waits, and would do what its author saw.
+    pub fn can_act(self) -> bool {
+        matches!(self, Self::Lacks { .. } | Self::Agreed)
+    }
+}
+
+/// Finds the fates of many proposals with one pass over their document.
+#[derive(Debug)]
+pub struct Fates<'d> {
+    pub(crate) document: &'d Document,
+    /// The statements that write each object, whether they have taken effect or not.
+    writers: OnceCell<BTreeMap<Object, Vec<usize>>>,
+}
+
+impl<'d> Fates<'d> {
+    pub fn of(document: &'d Document) -> Self {
+        Self { document, writers: OnceCell::new() }
+    }
+
+    pub fn fate(&self, id: &StatementId) -> Fate {
+        let (document, fate) = (self.document, Fate::by_signatures(self.document, id));
+        let Some(index) = document.graph().index(id) else { return Fate::Void };
+        let is_contradicted = |body: &&Body| document.tenant().is_some_and(|tenant| contradicts(tenant, body));
+        match fate {
+            Fate::Closed(_) | Fate::Lacks { .. } if self.statement(index).is_step() => fate,
+            Fate::Closed(_) => Fate::Closed(self.why_closed(index)),
+            Fate::InEffect if decisions_of(document, id).iter().any(is_contradicted) => Fate::Overridden,
+            Fate::Lacks { .. } if Proposal::find(document, id).is_none() => Fate::Closed(self.why_closed(index)),
+            Fate::Lacks { .. } | Fate::Agreed if self.has_missed_its_epoch(index) => {
+                Fate::Outdated(Outdated::Overtaken)
+            }
+            Fate::Lacks { .. } => self.why_outdated(index).map_or(fate, Fate::Outdated),
+            Fate::Agreed | Fate::InEffect | Fate::Outdated(_) | Fate::Overridden | Fate::Void => fate,
+        }
+    }
+
+    /// Returns true if a statement builds on all decisions in effect that it relies on. Otherwise, a new one would have another effect.
+    pub fn builds_on_all(&self, id: &StatementId) -> bool {
+        self.document.graph().contains(id) && self.later_decisions(id).is_empty()
+    }
+
+    /// Returns the decisions in effect that a single statement relies on, but does not build on.
+    pub(crate) fn later_decisions(&self, id: &StatementId) -> Vec<&'d CheckedStatement> {
+        let (graph, authority) = (self.document.graph(), self.document.authority());
+        let Some(index) = graph.index(id) else { return Vec::new() };
+        let is_later = |other: &usize| !self.precedes(*other, index) && authority.is_effective(*other);
+        self.relied_on_by(index).filter(is_later).map(|other| self.statement(other)).collect()
+    }
+
+    /// Returns the waiting proposals that can still change what these decisions rely on, each with one such decision.
+    pub fn rivals(&self, decisions: &[&Body]) -> Vec<(Proposal<'d>, &'d Body)> {
+        let mut rivals = BTreeMap::new();
+        if Proposal::all(self.document).next().is_none() {
+            return Vec::new();
+        }
+        let own: BTreeMap<_, Body> = decisions
+            .iter()
+            .flat_map(|body| as_steps((*body).clone()))
+            .map(|step| (step.step_target(), step))
+            .collect();
+        let is_own = |body: &Body| as_steps(body.clone()).iter().any(|step| own.get(&step.step_target()) == Some(step));
+        for other in decisions.iter().flat_map(|body| self.writers_of(touched(body).relies_on)) {
+            if let Some(proposal) = Proposal::find(self.document, &self.name(other))
+                && let Some(body) = self.statement(other).body().filter(|body| !is_own(body))
+            {
+                rivals.entry(proposal.id()).or_insert((proposal, body));
+            }
+        }
+        rivals.into_values().filter(|(proposal, _)| self.fate(&proposal.id()).can_act()).collect()
+    }
+
+    fn why_outdated(&self, index: usize) -> Option<Outdated> {
+        let (authority, body) = (self.document.authority(), self.statement(index).body()?);
+        if is_never_refused(self.document, body) {
+            return None;
+        }
+        if self.has_expired(index) && body.waits_for_block() {
+            return Some(Outdated::Expired);
+        }
+        let unseen_rival = |decision: usize| {
+            self.relied_on_by(decision).find(|other| {
+                (authority.is_effective(*other) || authority.is_agreed(*other))
+                    && self.statement(*other).body() != self.statement(decision).body()
+                    && !self.was_seen(*other, index)
+            })
+        };
+        let steps = authority.steps_of(index);
+        if steps.is_empty() {
+            let changed = || unseen_rival(index).map(|by| Outdated::Changed { by: self.name(by), kind: self.kind(by) });
+            return self.fulfilment(index).map(|by| Outdated::Fulfilled { by }).or_else(changed);
+        }
+        steps.into_iter().zip(1..).find_map(|(decision, step)| {
+            // The next block would close the change.
+            let closes = |other: &usize| {
+                authority.is_agreed(*other)
+                    || authority.is_effective(*other) && !self.document.blocks().is_final(*other)
+            };
+            let by = self.with_same_target(decision).find(closes).or_else(|| unseen_rival(decision))?;
+            Some(Outdated::StepChanged { step, by: self.name(by), kind: self.kind(by) })
+        })
+    }
+
+    /// Returns the change that has done all that a single proposal asks for.
+    fn fulfilment(&self, index: usize) -> Option<StatementId> {
+        let authority = self.document.authority();
+        let done_by = |step: Body| {
+            self.with_same_target(index).find(|other| {
+                let made = self.statement(*other);
+                made.is_step()
+                    && made.body() == Some(&step)
+                    && authority.is_effective(*other)
+                    && !self.was_seen(*other, index)
+            })
+        };
+        let steps: Vec<usize> =
+            as_steps(self.statement(index).body()?.clone()).into_iter().map(done_by).collect::<Option<_>>()?;
+        steps.first().map(|step| self.name(*step))
+    }
+
+    fn why_closed(&self, index: usize) -> Closed {
+        let (document, authority, proposal) = (self.document, self.document.authority(), self.statement(index));
+        let (withdrawal, steps) = (Body::Withdraw(proposal.id()), authority.steps_of(index));
+        let withdraws =
+            |other: &usize| self.statement(*other).body() == Some(&withdrawal) && authority.is_valid(*other);
+        let came_first = |other: &usize| authority.is_effective(*other) && !self.was_complete(*other, index);
+        let may_propose =
+            document.tenant().is_some_and(|tenant| tenant.may(&proposal.author(), Role::Proposer, Scope::Tenant));
+        if document.graph().frame().iter().any(withdraws) {
+            Closed::Withdrawn
+        } else if let Some(by) = steps.iter().flat_map(|step| self.with_same_target(*step)).find(came_first) {
+            Closed::Changed { by: self.name(by), kind: self.kind(by) }
+        } else if self.has_expired(index) {
+            Closed::Expired
+        } else if !may_propose {
+            Closed::AuthorLostRight
+        } else {
+            Closed::Other
+        }
+    }
+
+    fn has_expired(&self, index: usize) -> bool {
+        let blocks = self.document.blocks();
+        blocks.time_of(index).zip(blocks.last()).is_some_and(|(signed, last)| signed.plus(SIGNATURE_LIFE) < last.time)
+    }
+
+    fn has_missed_its_epoch(&self, index: usize) -> bool {
+        let Some(Body::ReshareRoot(new)) = self.statement(index).body() else { return false };
+        let root = self.document.tenant().and_then(|tenant| tenant.roots.get(&new.sharing.root));
+        let present = root.and_then(|root| root.committees.get(usize::from(new.sharing.committee)));
+        present.is_some_and(|present| present.epoch >= new.sharing.epoch && present.spec != new.spec)
+    }
+
+    /// Returns true if the author of a proposal knew the effect of a decision.
+    ///
+    /// A proposal replaces all its ancestors, even those that only waited. Commands derive its content from the state in effect, so
+    /// it then lacks their content. Only the authors of single proposals correct these in that way.
+    fn was_seen(&self, decision: usize, proposal: usize) -> bool {
+        let [earlier, later] = [decision, proposal].map(|index| self.statement(index));
+        let is_change = earlier.is_step() || matches!(later.body(), Some(Body::ProposeChange(_)));
+        match !is_change && earlier.author() == later.author()
+            || earlier.body().is_none_or(|body| body.targets().is_empty())
+        {
+            true => self.precedes(decision, proposal),
+            false => self.was_complete(decision, proposal),
+        }
+    }
+
+    /// Returns true if a proposal builds on a decision, and on the signatures that completed it.
+    fn was_complete(&self, decision: usize, proposal: usize) -> bool {
+        let authority = self.document.authority();
+        let signatures: Vec<usize> = match self.statement(decision).is_step() {
+            true => authority.signatures_of_step(decision),
+            false => authority.endorsements_of(decision).collect(),
+        };
+        // Admins can also endorse a decision that has long been in effect.
+        let was_needed = |signature: &usize| match authority.took_effect(decision) {
+            Some(effect) => self.document.blocks().time_of(*signature).is_some_and(|time| time <= effect),
+            None => authority.is_agreed(decision),
+        };
+        signatures.into_iter().filter(was_needed).chain([decision]).all(|index| self.precedes(index, proposal))
+    }
+
+    /// Returns true if one statement came before another. The graph does not know what builds on a revocation, so that counts as
+    /// earlier unless it builds on the other statement.
+    fn precedes(&self, one: usize, other: usize) -> bool {
+        let (graph, is_tracked) = (self.document.graph(), |index| {
+            self.statement(index).signed_body().is_some_and(|body| body.properties().order == Order::Pivotal)
+        });
+        if is_tracked(one) { graph.precedes(one, other) } else { !is_tracked(other) || !graph.precedes(other, one) }
+    }
+
+    /// Returns the other statements that write what this one relies on.
+    fn relied_on_by(&self, index: usize) -> impl Iterator<Item = usize> {
+        let statement = self.statement(index);
+        let mut objects = statement.body().map(touched).unwrap_or_default().relies_on;
+        objects.push(Object::Lift(statement.id()));
+        self.writers_of(objects).filter(move |other| *other != index)
+    }
+
+    /// Returns the other statements for which nodes would close a change with this decision.
+    fn with_same_target(&self, index: usize) -> impl Iterator<Item = usize> {
+        let targets = self.statement(index).body().map(Body::targets).unwrap_or_default();
+        self.writers_of(targets.into_iter().map(Object::Value).collect()).filter(move |other| *other != index)
+    }
+
+    fn writers_of(&self, objects: Vec<Object>) -> impl Iterator<Item = usize> {
+        objects
+            .into_iter()
+            .filter_map(|object| self.writers.get_or_init(|| self.all_writers()).get(&object))
+            .flatten()
+            .copied()
+    }
+
+    fn all_writers(&self) -> BTreeMap<Object, Vec<usize>> {
+        let (mut writers, mut definitions) = (BTreeMap::<Object, Vec<usize>>::new(), BTreeSet::new());
+        let graph = self.document.graph();
+        // The frame has no revocations of fleets.
+        let tenant = self.document.tenant().into_iter();
+        let revoked = tenant.flat_map(|tenant| tenant.fleets.keys().filter_map(|fleet| tenant.denial_of_fleet(fleet)));
+        for index in graph.frame().iter().copied().chain(revoked.filter_map(|denial| graph.index(&denial.statement))) {
+            let Some(body) = self.statement(index).body() else { continue };
+            let targets = body.targets();
+            if let [issuer @ Target::Issuer(_), definition] = &targets[..] {
+                definitions.insert((Object::End(issuer.clone()), Object::End(definition.clone())));
+            }
+            for object in BTreeSet::from_iter(targets.into_iter().map(Object::Value).chain(touched(body).writes)) {
+                writers.entry(object).or_default().push(index);
+            }
+        }
+        // A distrust names one definition of an issuer, but another one can repeat its keys.
+        for (issuer, definition) in definitions {
+            let distrusts = writers.get(&definition).cloned().unwrap_or_default();
+            writers.entry(issuer).or_default().extend(distrusts);
+        }
+        writers
+    }
+
+    fn statement(&self, index: usize) -> &'d CheckedStatement {
+        &self.document.graph().entries()[index].statement
+    }
+
+    /// Returns the id by which people know a decision.
+    fn name(&self, index: usize) -> StatementId {
+        let id = self.statement(index).id();
+        self.document.change_with(&id).unwrap_or(id)
+    }
+
+    fn kind(&self, index: usize) -> &'static str {
+        self.statement(index).body().map_or("unknown", Body::kind)
+    }
+}
+
+/// Returns true if a proposal takes something away or ends an emergency. A thief must not block it by changing its object.
+fn is_never_refused(document: &Document, body: &Body) -> bool {
+    // After a restore, these return as proposals, and admins may have to decide by hand.
+    let restored = document.tenant().and_then(|tenant| tenant.restored.as_ref());
+    let is_resubmitting = restored.is_some_and(|restored| restored.unconfirmed().next().is_some());
+    match body {
+        Body::SetOwner(new) => new.owner.is_none() || is_resubmitting,
+        Body::SetFleet(_) => is_resubmitting,
+        Body::LendKey(loan) => loan.until.0 == 0,
+        Body::SetInheritance(rule) => rule.after.is_none(),
+        Body::SetKeyState(_) | Body::Resume(_) => true,
+        other => other.restricts() || other.replaces_voters(),
+    }
+}
