@@ -44,7 +44,10 @@ fn advised(text: &str) -> Vec<&str> {
     let is_placeholder = |word: &&str| word.contains(|letter: char| letter.is_ascii_uppercase());
     let mut lines = Vec::new();
     for line in text.split('`').skip(1).step_by(2).filter_map(|quoted| quoted.strip_prefix("keymesh ")) {
-        let is_complete = !words(line).iter().any(is_placeholder) && !line.ends_with("holders");
+        // Each founder has another context.
+        let line = line.split(" --context ").next().unwrap_or(line);
+        let lacks_cards = line.split(" --").next() == Some("root holders");
+        let is_complete = !words(line).iter().any(is_placeholder) && !lacks_cards;
         if is_complete && UNCONDITIONAL.iter().any(|start| line.starts_with(start)) && !lines.contains(&line) {
             lines.push(line);
         }
@@ -59,7 +62,8 @@ mod tests {
     #[test]
     fn only_complete_and_unconditional_commands_are_followed() {
         let text = "`keymesh key rotate --due`, or `keymesh tenant upgrade TENANT`; if it was a mistake, \
-                    `keymesh node admit n1/invite.json`, and again `keymesh key rotate --due`";
+                    `keymesh node admit n1/invite.json`, and again `keymesh key rotate --due --context ann.toml`, \
+                    or `keymesh root holders --tenant acme`";
         assert_eq!(advised(text), ["key rotate --due"]);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests with real processes.
 
+mod advice;
 mod buckets;
 mod clients;
 mod demo;

@@ -52,7 +52,7 @@ use keymesh_manual::Shell;
 
 use crate::input::confirm;
 use crate::input::flags::Flags;
-use crate::output::Output;
+use crate::output::{Output, advice};
 
 /// A command with its arguments.
 #[derive(Debug, Subcommand)]
@@ -246,13 +246,23 @@ pub fn run(flags: Flags, command: Command, warnings: &mut Vec<Warning>) -> Resul
     with_context(flags, warnings, |env| run_in(env, command))
 }
 
+/// Opens the context, and lets advice refer to it.
+fn open(flags: Flags) -> Result<Env, AdminError> {
+    flags.open().inspect(|env| advise_for(env, None))
+}
+
+/// Lets advice refer to the context, and to this tenant or else that of `--tenant`.
+fn advise_for(env: &Env, tenant: Option<&str>) {
+    advice::select(env, tenant, |word| word == "instance" || Command::has_subcommand(word));
+}
+
 /// Opens the context for a command, and completes its result.
 fn with_context(
     flags: Flags,
     warnings: &mut Vec<Warning>,
     run: impl FnOnce(&mut Env) -> Result<Output, AdminError>,
 ) -> Result<Output, AdminError> {
-    let env = &mut flags.open()?;
+    let env = &mut open(flags)?;
     let done = run(env);
     env.save_new_doors();
     warnings.extend(env.warnings());

@@ -94,7 +94,7 @@ pub fn run(flags: Flags, command: Command, warnings: &mut Vec<Warning>) -> Resul
                 if !rights {
                     return Ok(Output::of(&key, Detail::Summary));
                 }
-                let env = flags.open()?;
+                let env = super::open(flags)?;
                 let rights = rights::of_key(&env, id).map_err(|error| right::explained(&env, error))?;
                 Ok(Output::of(&KeyFileWithRights { key, rights }, Detail::Summary))
             }
@@ -135,7 +135,7 @@ fn show_named(flags: Flags, file: &Path, source: io::Error) -> Result<Output, Ad
     };
     let Some(text) = file.to_str().map(trim_copied) else { return Err(missing()) };
     let find = |env: Env| rights::of_named(&env, text).map_err(|error| right::explained(&env, error));
-    match flags.open().and_then(find) {
+    match super::open(flags).and_then(find) {
         Ok(Some(found)) => Ok(Output::of(&found, Detail::Summary)),
         Ok(None) => Err(missing()),
         // Text that looks like a path was meant as one.

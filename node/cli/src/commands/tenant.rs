@@ -186,6 +186,14 @@ pub struct Create {
 
 /// Runs the subcommand.
 pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
+    if let Command::Show { name }
+    | Command::Upgrade { name, .. }
+    | Command::TrustReport { name, .. }
+    | Command::Check { name, .. }
+    | Command::Confirm { name, .. } = &command
+    {
+        super::advise_for(env, name.as_deref());
+    }
     match command {
         Command::Create(Create { name, admins, endorsements, nodes, zones, lessees, own, allow_same_name }) => {
             let new = NewTenant { name, admins, endorsements, nodes, zones, lessees, own, allow_same_name };

@@ -13,6 +13,8 @@ use keymesh_client::passphrase_input::{self, PassphraseError};
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::Millis;
 
+use crate::output::advice;
+
 /// Flags that every command accepts. Each has an explicit id, because clap distinguishes them from a command's own
 /// arguments by id.
 #[derive(Debug, Clone, Default, Args)]
@@ -59,7 +61,7 @@ pub struct Terminal;
 impl User for Terminal {
     fn progress(&self, text: &str) {
         // Continue even if standard error was closed.
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        let _ = writeln!(io::stderr().lock(), "{}", advice::selected().message(text));
     }
 
     fn waiting(&self, text: &str) {

@@ -1,5 +1,6 @@
 //! The output of a command: text for users, or one JSON value with stable keys for scripts.
 
+pub mod advice;
 mod terminal;
 
 use std::io::{self, IsTerminal as _, Write as _};
@@ -67,7 +68,7 @@ impl Output {
         if self.json.is_object() {
             self.json = with_warnings(self.json, warnings);
         } else if as_json && !warnings.is_empty() {
-            let _ = writeln!(io::stderr().lock(), "{}", escaped(&with_warnings(json!({}), warnings).to_string()));
+            let _ = writeln!(io::stderr().lock(), "{}", json_line(&with_warnings(json!({}), warnings)));
         }
         self
     }
@@ -80,12 +81,13 @@ impl Output {
         if *self == (Self { bad: self.bad, ..Self::printed() }) {
             return Ok(());
         }
+        let text = || advice::selected().text(&self.text, &self.json);
         let mut out = io::stdout().lock();
         let text = match as_json {
-            true => escaped(&format!("{:#}", self.json)),
+            true => escaped(&advice::selected().json(&self.json, |json| format!("{json:#}"))),
             // A file receives the text unchanged.
-            false if out.is_terminal() => with_colour(&harmless(&self.text), terminal::has_colour()),
-            false => self.text.clone(),
+            false if out.is_terminal() => with_colour(&harmless(&text()), terminal::has_colour()),
+            false => text(),
         };
         match writeln!(out, "{}", text.trim_end()).and_then(|()| out.flush()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
@@ -124,8 +126,14 @@ fn with_colour(text: &str, has_colour: bool) -> String {
 /// Writes an error to standard error, as text or JSON.
 pub fn print_error(text: &str, json: &Value, warnings: &[Warning], as_json: bool) {
     let json = with_warnings(json!({"error": json}), warnings);
-    let error = if as_json { escaped(&json.to_string()) } else { harmless(&format!("keymesh: {text}")) };
+    let text = advice::selected().message(text);
+    let error = if as_json { json_line(&json) } else { harmless(&format!("keymesh: {text}")) };
     let _ = writeln!(io::stderr().lock(), "{error}");
+}
+
+/// Formats JSON for standard error.
+fn json_line(json: &Value) -> String {
+    escaped(&advice::selected().json(json, Value::to_string))
 }
 
 /// Adds warnings to an object, unless there are none. Several reports have their own texts under the key `warnings`.

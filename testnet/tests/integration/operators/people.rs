@@ -516,6 +516,6 @@ fn a_mesh_is_founded_as_specified_or_not_at_all() {
     let out = path("two");
     let line = ["mesh", "found", "--name", "next", "--endorsements", "1", "--founder", &founders[0], "--out", &out];
     let second = run(&tool, &line, 0);
-    let kept = second.split_whitespace().skip_while(|word| *word != "--context").nth(1).expect("a file");
+    let kept = second.lines().find_map(|line| line.split("use it with --context ").nth(1)).expect("a file");
     assert_eq!(fs::read_to_string(kept).expect("the first context"), first);
 }
