@@ -39,6 +39,8 @@ pub mod proposal;
 #[doc(hidden)]
 pub mod published_roots;
 pub mod requests;
+#[doc(hidden)]
+pub mod root_options;
 pub mod token_rules;
 pub mod trust_basis;
 pub mod words;

@@ -11,6 +11,7 @@ use keymesh_mesh::state::halts::ALONE;
 use keymesh_mesh::state::{Document, Restored};
 use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
+use keymesh_wire::printable::shell_word;
 
 use crate::backup::snapshot::Source;
 use crate::error::{AdminError, ErrorKind};
@@ -61,8 +62,9 @@ pub fn resubmit(env: &Env, waive: &[String]) -> Result<Plan<ResubmitReport>, Adm
         if journal.awaits_second_halt(document, env.now()) {
             env.warn(WarningKind::WiderAccess, format_args!(
                 "you and another admin had halted releases in {}, and that halt does not last again yet; let that admin repeat this \
-                 command within 55 minutes, and then repeat it yourself. If the halt is no longer needed: keymesh halt lift",
-                name_of(document)
+                 command within 55 minutes, and then repeat it yourself. If the halt is no longer needed: keymesh halt lift {}",
+                name_of(document),
+                document.tenant().map_or_else(|| "--mesh".to_owned(), |tenant| format!("--tenant {}", shell_word(&tenant.name)))
             ));
         } else if let Some(block) = awaits_confirmation(&changes.held.document, &signer.principal()) {
             changes.add(env, &Body::Resubmitted(block))?;

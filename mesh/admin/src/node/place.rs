@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::planner::LayoutChange;
+use keymesh_advisor::root_options;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::lone_provider;
 use keymesh_wire::body::{Body, CommitteeSpec, NodeCard, Placement, RootSpec};
@@ -68,7 +69,9 @@ fn shares_advice(env: &Env, tenant: &TenantState, cards: &[NodeCard]) -> Option<
     let who = list_words(&names.list(&new));
     let command = match &root.committees[..] {
         [only] => match larger_committee(&only.spec, &new, &placed, &tenant.accepted_providers) {
-            Ok(spec) => format!("--to \"{}\" --wait", committee::text_of(&spec, &names)),
+            Ok(spec) => {
+                format!("--to \"{}\" --wait{}", committee::text_of(&spec, &names), root_options::of(tenant, root, 0))
+            }
             Err(why) => {
                 return Some(format!(
                     "Keep the shares of the root key where they are until you have nodes elsewhere. A layout with {who} \

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use keymesh_advisor::root_options;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::NodeId;
@@ -126,12 +127,17 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
             // The custodians of a retired root only open keys.
             let needed = |quorum: Quorum| if root.retired { quorum.to_open() } else { quorum.to_agree() };
             let mut committees = root.committees.iter().map(|committee| &committee.spec);
-            if committees.any(|spec| stops(&spec.members, gone, &running, |_| needed(spec.quorum()))) {
+            if let Some(place) =
+                committees.position(|spec| stops(&spec.members, gone, &running, |_| needed(spec.quorum())))
+            {
                 let hint = match root.replaced_by {
                     Some(_) => {
                         format!("its replaced root still needs them: keymesh root replace --status --tenant {name}")
                     }
-                    None => format!("first give its root to other nodes: keymesh root reshare --tenant {name}"),
+                    None => format!(
+                        "first give its root to other nodes: keymesh root reshare --tenant {name}{}",
+                        root_options::of(tenant, root, place)
+                    ),
                 };
                 return Err(AdminError::usage(format!("too few custodians of tenant {name} would be left")).hint(hint));
             }
@@ -203,8 +209,7 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
                     continue;
                 };
                 member.placed = false;
-                let of =
-                    if root.committees.len() > 1 { format!(" --of-committee {}", place + 1) } else { String::new() };
+                let of = root_options::of(tenant, root, place);
                 let remedy = match root.replaced_by.is_some() {
                     true => format!(
                         "See what still needs this replaced root: keymesh root replace --status --tenant {name}"

@@ -8,6 +8,7 @@ use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Role, Scope};
 use keymesh_wire::ids::{DocumentId, PrincipalId};
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use super::known_keys::has_access;
@@ -104,8 +105,10 @@ fn rights_in(document: &Document) -> Vec<Right> {
             });
             let launched = launched(document, tenant).into_iter().map(|((who, name), machines)| {
                 let what = format!(
-                    "{} launched as {name}; to revoke: keymesh instance revoke --launched-by {name}",
-                    count(machines, "machine")
+                    "{} launched as {name}; to revoke: keymesh instance revoke --launched-by {} --tenant {}",
+                    count(machines, "machine"),
+                    shell_word(&name),
+                    shell_word(&tenant.name)
                 );
                 right(who, &name, what, Basis::Tickets { launched: machines })
             });

@@ -227,7 +227,14 @@ fn answer(
         (None, Some(halt)) => Answer::new(
             "halted",
             format!("admins halted key releases ({})", printable(&halt.reason)),
-            ["the end of the halt: keymesh halt status".to_owned()],
+            tenant.halts.iter().filter(|(_, one)| one.statement == halt.statement).map(|(scope, _)| {
+                let option = if *scope == Scope::Tenant {
+                    String::new()
+                } else {
+                    format!(" --scope {}", scope_path(tenant, scope))
+                };
+                format!("the end of the halt (keymesh halt status); once its reason is gone: keymesh halt lift{option}")
+            }),
         ),
         (None, None) => by_receipt(context, claim, key, &outlook, audit_facts),
         (Some(RefusalReason::Policy(_)), _) => by_policy(context, claim, key, &outlook, audit_facts, undecided),

@@ -1,8 +1,9 @@
 //! The progress of a root's next epoch, computed from the tenant's own document by the rules that custodians use.
 
+use keymesh_advisor::root_options;
 use keymesh_mesh::resharing::requests::{EpochRequests, MIN_AGE, PostponedBecause, active_members};
 use keymesh_mesh::state::epochs::EpochLog;
-use keymesh_mesh::state::tenant::RootCommittee;
+use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::EpochRef;
 use keymesh_wire::ids::{NodeId, RootId, StatementId};
@@ -180,7 +181,13 @@ fn epoch_progress(
     EpochProgress {
         sharing,
         proposals: proposals.collect(),
-        waits_for: voters_of_block.or(stuck.map(|stuck| stuck.report(&layout(voters)))).or(holders),
+        waits_for: voters_of_block
+            .or(stuck.map(|stuck| {
+                with_options(stuck.report(&layout(voters)), tenant, |root, place| {
+                    (root.id, place) == (sharing.root, sharing.committee.into())
+                })
+            }))
+            .or(holders),
         deals: recovery_holders.map_or(dealers.len(), |_| log.deals.len()),
         holders: recovery_holders.map_or(before.members.len(), |set| set.holders.len()),
         complaints: log.complaints.len(),
@@ -191,6 +198,19 @@ fn epoch_progress(
         committed,
         quorum: agreement.quorum(),
     }
+}
+
+/// Lets advised reshares select the first committee that `is_meant` accepts, by its root and index.
+fn with_options(
+    mut missing: MissingCustodians,
+    tenant: &TenantState,
+    is_meant: impl Fn(&Root, usize) -> bool,
+) -> MissingCustodians {
+    let mut all = tenant.live_roots().flat_map(|root| (0..root.committees.len()).map(move |place| (root, place)));
+    if let Some((root, place)) = all.find(|(root, place)| is_meant(root, *place)) {
+        missing.words = root_options::add(&missing.words, &root_options::of(tenant, root, place));
+    }
+    missing
 }
 
 /// Returns the custodians without whose votes the next block cannot be made.
@@ -205,7 +225,11 @@ fn missing_voters(document: &Document, tenant: &TenantState, names: &Names) -> O
             WaitingFor::at(ResharingStep::Votes, &names.list(remaining), |name| voted.contains(name), votes.quorum())?;
         let layout = Committee::of(voters, &tenant.nodes, |node| names.name(node));
         // Before the first vote, nothing shows which of them are away.
-        (!waits.have.is_empty() && !waits.missing.is_empty()).then(|| waits.report(&layout))
+        (!waits.have.is_empty() && !waits.missing.is_empty()).then(|| {
+            with_options(waits.report(&layout), tenant, |root, place| {
+                root.committees[place].spec.members == voters.members
+            })
+        })
     })
 }
 

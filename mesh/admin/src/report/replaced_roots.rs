@@ -272,7 +272,7 @@ impl ReplacedRoot {
             steps.push(kept_for_recovery(&self.root));
         }
         if self.lacks_recovery_holders {
-            steps.push(format!("{new} has no recovery holders: keymesh root holders"));
+            steps.push(format!("{new} has no recovery holders: keymesh root holders --root {new}"));
         }
         steps
     }

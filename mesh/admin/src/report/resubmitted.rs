@@ -1,6 +1,7 @@
 //! Denials that were signed again after a restore.
 
 use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use super::outcome::SentReport;
@@ -214,13 +215,15 @@ fn describe(denials: &ResubmittedDenials) -> String {
             "\n  releases wait for {name}, who is no active admin and cannot run this command; add `--waive {name}`"
         ));
     }
+    let tenant =
+        denials.name.strip_prefix("tenant ").map(|name| format!(" --tenant {}", shell_word(name))).unwrap_or_default();
     for SuspendedKey { key, is_stored } in &denials.not_destroyed {
         text.push_str(&format!("\n  key {key} is suspended instead of destroyed"));
         text.push_str(&match is_stored {
-            true => format!("; decide again: keymesh key destroy {key}, or keymesh key resume {key}"),
+            true => format!("; decide again: keymesh key destroy {key}{tenant}, or keymesh key resume {key}{tenant}"),
             false => format!(
                 ", but no node that answered has its ciphertext. If it was not in the backup, new backups are incomplete until \
-                 you run: keymesh key destroy {key}"
+                 you run: keymesh key destroy {key}{tenant}"
             ),
         });
     }

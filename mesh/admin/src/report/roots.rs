@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use data_encoding::HEXLOWER;
 use keymesh_advisor::proposal::list::Proposal;
+use keymesh_advisor::root_options;
 use keymesh_custody::{Ristretto, RootPublic, public_hash};
 use keymesh_mesh::resharing::requests::unconfirmed_members;
 use keymesh_mesh::state::authority::Authority;
@@ -243,7 +244,8 @@ impl Render for RootStatus {
                 _ => format!("; {} open it", root.opens_with),
             };
             lines.push(format!("root {}: {state}{opens}", ids.show(&root.root)));
-            lines.extend(root.lines().map(|line| format!("  {line}")));
+            let has_others = self.roots.iter().any(|other| other.live && other.root != root.root);
+            lines.extend(root.lines(has_others.then_some(root.root)).map(|line| format!("  {line}")));
         }
         for node in &self.fenced {
             lines.push(format!(
@@ -284,12 +286,14 @@ impl RootReport {
         if self.decisions.replaced_by.is_some() { format!("{usual}; {problem}") } else { problem.to_owned() }
     }
 
-    fn lines(&self) -> impl Iterator<Item = String> {
+    /// Describes the root. `id` is present if advised commands have to select it.
+    fn lines(&self, id: Option<RootId>) -> impl Iterator<Item = String> {
         let several = self.committees.len() > 1;
         let committee = |(place, committee): (usize, &CommitteeStatus)| {
             let all = self.committees.len();
             let first = format!("committee {} of {all}: {}", place + 1, committee.describe());
-            let notes = committee.notes(self.live && !self.decisions.retired, several.then_some(place));
+            let notes = committee
+                .notes(self.live && !self.decisions.retired, &root_options::text(id, several.then_some(place)));
             std::iter::once(first).chain(notes.into_iter().map(|note| format!("  {note}"))).collect::<Vec<_>>()
         };
         let change = |change: &EpochProgress| {
@@ -297,7 +301,13 @@ impl RootReport {
             std::iter::once(first).chain(change.waits_for().map(|what| format!("  it {what}"))).collect::<Vec<_>>()
         };
         let committees: Vec<String> = self.committees.iter().enumerate().flat_map(committee).collect();
-        let recovery = self.recovery_sets.iter().map(|set| format!("recovery without custodians: {}", set.describe()));
+        let recovery = self.recovery_sets.iter().map(move |set| {
+            let option = id.map(|_| format!(" --set {}", short(&set.set))).unwrap_or_default();
+            format!(
+                "recovery without custodians: {}",
+                set.describe().replace("root drill", &format!("root drill{option}"))
+            )
+        });
         let hardware = self.hardware.iter().map(HardwareTermReport::describe);
         let hash = self.public_hash.iter().map(|hash| format!("public hash, for agents: {hash}"));
         let changes = self.changes.iter().flat_map(change);
@@ -324,12 +334,12 @@ impl CommitteeStatus {
         format!("{}, f = {}; {state}", self.phrase, self.f)
     }
 
-    /// Returns what an admin should know about the committee. `place` is its index if the root has several.
-    fn notes(&self, live: bool, place: Option<usize>) -> Vec<String> {
+    /// Returns what an admin should know about the committee. `options` select it in commands.
+    fn notes(&self, live: bool, options: &str) -> Vec<String> {
         let mut notes = Vec::new();
         if live {
             notes.push(fault_tolerance::line(&self.layout, &self.silent));
-            notes.extend(fault_tolerance::advice(&self.layout, place));
+            notes.extend(fault_tolerance::advice(&self.layout, None));
         } else if self.attested.len() < self.n && self.epoch == 0 && !self.silent.is_empty() {
             let silent = list_words(&self.silent);
             notes.push(format!("{silent} did not answer, and all custodians have to run while a root is generated"));
@@ -348,7 +358,7 @@ impl CommitteeStatus {
             )
         }));
         notes.extend(self.accused.iter().map(Accused::describe));
-        notes
+        notes.iter().map(|note| root_options::add(note, options)).collect()
     }
 }
 
@@ -469,8 +479,11 @@ mod tests {
         status.roots[0].hardware = vec![term(&["c1"])];
         assert_matches("root-status-hardware", &status);
 
+        let lines: String = status.roots[0].lines(Some(root)).collect();
+        assert!(lines.contains("`keymesh root reshare --root root_02020202`"), "{lines}");
+
         let committee = &mut status.roots[0].committees[0];
         (committee.missing, committee.silent) = (std::mem::take(&mut committee.attested), vec!["n2".into()]);
-        assert!(committee.notes(false, None)[0].starts_with("n2 did not answer"), "it holds up the others");
+        assert!(committee.notes(false, "")[0].starts_with("n2 did not answer"), "it holds up the others");
     }
 }

@@ -12,6 +12,7 @@ use keymesh_wire::printable::count;
 use super::Surroundings;
 use super::lost_roots::{is_given_up, is_lost};
 use super::tenant::some_of;
+use crate::root_options;
 
 /// A committee of a root in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -126,7 +127,10 @@ pub(super) fn stuck_changes(state: &TenantState, around: &Surroundings) -> Optio
     roots_in_use(state).find_map(|root| {
         let mut committees = health_of(state, root, around).into_iter();
         let short = committees.find(|committee| committee.spare().is_some() && committee.able < committee.changes)?;
-        Some(describe(state, root, around, (short.able, short.custodians, short.changes)))
+        Some(
+            describe(state, root, around, (short.able, short.custodians, short.changes))
+                + &selection(state, root, short.number - 1),
+        )
     })
 }
 
@@ -136,15 +140,16 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
         return None;
     }
     let of_root = |root: &Root| {
-        root.committees.iter().filter(|_| !is_lost(state, &root.id)).find_map(|committee| {
+        root.committees.iter().enumerate().filter(|_| !is_lost(state, &root.id)).find_map(|(place, committee)| {
             let is_safe = |node: &&NodeId| {
                 let has_share = committee.holders.contains(*node) && !around.without_share.contains(&(**node, root.id));
                 has_share && around.of_custodian(state, (root.id, committee), node).is_none()
             };
             let (members, threshold) = (&committee.spec.members, committee.spec.quorum().to_open());
             let safe = members.iter().filter(is_safe).count();
-            (members.len() > threshold && safe <= threshold)
-                .then(|| describe(state, root, around, (safe, members.len(), threshold)))
+            (members.len() > threshold && safe <= threshold).then(|| {
+                describe(state, root, around, (safe, members.len(), threshold)) + &selection(state, root, place)
+            })
         })
     };
     roots_in_use(state).find_map(of_root)
@@ -177,6 +182,12 @@ pub(super) fn missing_set_secrets(state: &TenantState, around: &Surroundings) ->
         (!awaited.is_empty()).then(|| format!("waiting for {}", around.name_all(&awaited)))
     };
     some_of(state.kept_roots().filter_map(of_root).collect())
+}
+
+/// Names the options that the reshare in a remedy needs for the committee with this index, if it needs any.
+pub(super) fn selection(state: &TenantState, root: &Root, place: usize) -> String {
+    let options = root_options::of(state, root, place);
+    if options.is_empty() { options } else { format!(" (to reshare, add `{}`)", options.trim_start()) }
 }
 
 /// Describes how many custodians of a root can contribute, and names the others with their reasons.

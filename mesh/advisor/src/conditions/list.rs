@@ -160,7 +160,7 @@ pub static CONDITIONS: &[Condition] = &[
         .after(4),
     Condition::new("lost-share-files", Warning, Check::Node(node::lost_share_files))
         .says("files with its shares of root keys were deleted while it ran")
-        .remedy("do not stop it, and give all custodians new shares with `keymesh root refresh`")
+        .remedy("do not stop it, and give all custodians new shares with `keymesh root refresh --tenant TENANT`")
         .after(4),
     Condition::new("unchecked", Warning, Check::Survey(survey::unchecked))
         .says("not checked")
@@ -200,8 +200,8 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("needed-nodes", Warning, Check::Survey(survey::needed))
         .says("tenants need nodes that the mesh removed, for their votes or shares of a root")
         .remedy(
-            "do not erase them before an admin has moved the root: `keymesh root reshare --to \"2 of NODE NODE NODE\"`; if \
-             too few custodians are left, admit the nodes again: `keymesh node admit INVITE`",
+            "do not erase them before an admin has moved the root: `keymesh root reshare --to \"2 of NODE NODE NODE\" \
+             --tenant TENANT`; if too few custodians are left, admit the nodes again: `keymesh node admit INVITE`",
         ),
     Condition::new(STUCK_CHANGES, Warning, Check::Tenant(custody::stuck_changes))
         .says("too few custodians answer for new machines, admins, roles and policies")
@@ -293,7 +293,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy(""),
     Condition::new("missing-share", Warning, Check::Node(node::missing_share))
         .says("its share of a root key is missing and not yet repaired")
-        .remedy("the other custodians repair it, and `keymesh root repair` shows the progress")
+        .remedy("the other custodians repair it, and `keymesh root repair --tenant TENANT` shows the progress")
         .after(60),
     Condition::new("silent-custodian", Warning, Check::Node(node::silent))
         .says("it does not act as a custodian, because others have not yet confirmed that its data is up to date")
@@ -301,7 +301,7 @@ pub static CONDITIONS: &[Condition] = &[
         .after(20),
     Condition::new("missing-data", Warning, Check::Survey(survey::without_data))
         .says("tenants are placed on nodes that have none of their data")
-        .remedy("if that lasts, run `keymesh tenant place NODE` again"),
+        .remedy("if that lasts, run `keymesh tenant place NODE --tenant TENANT` again"),
     Condition::new(BEHIND, Warning, Check::Node(node::behind))
         .says("its peers have more statements, and it does not catch up")
         .remedy("see its log for the reason")
@@ -335,7 +335,7 @@ pub static CONDITIONS: &[Condition] = &[
     // A date in the next weeks stops something.
     Condition::new("unreachable-issuer", Warning, Check::Node(node::unreachable_issuers))
         .says("it cannot fetch the keys of a fleet's issuer, so within a day it stops enrolling and renewing these machines")
-        .remedy("its log names the address; check `keymesh issuer list`, and the section `[issuers]` of its `node.toml`")
+        .remedy("its log names the address; check `keymesh issuer list --tenant TENANT`, and the section `[issuers]` of its `node.toml`")
         .without_limit(),
     Condition::new("untrusted-issuer", Warning, Check::Tenant(tenant::clients_without_issuer))
         .says("clients cannot log in, because their issuer is not trusted")

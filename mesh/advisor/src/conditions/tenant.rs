@@ -14,7 +14,7 @@ use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::Surroundings;
-use super::custody::roots_in_use;
+use super::custody::{roots_in_use, selection};
 use super::lost_roots::is_lost;
 use crate::paths::scope_path;
 
@@ -63,6 +63,7 @@ pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Opt
     let describe = |root: RootId| match tenant.roots.get(&root).and_then(|root| root.replaced_by) {
         Some(_) => format!("a replaced root that keys still need (add `--root {root}`)"),
         None if tenant.required_backup.is_some() => format!("root {root}, so new disks wait for their keys"),
+        None if roots_in_use(tenant).count() > 1 => format!("root {root} (add `--root root_{}`)", root.short()),
         None => format!("root {root}"),
     };
     // Only custodians can give shares to new holders.
@@ -120,7 +121,11 @@ pub(super) fn dishonest_custodians(tenant: &TenantState, around: &Surroundings) 
         accused.filter(|node| committee.spec.members.contains(node)).collect::<Vec<NodeId>>()
     });
     let bad: BTreeSet<NodeId> = bad.collect();
-    (!bad.is_empty()).then(|| around.name_all(&bad))
+    let first = tenant.live_roots().find_map(|root| {
+        let place = root.committees.iter().position(|one| one.spec.members.iter().any(|node| bad.contains(node)))?;
+        Some(selection(tenant, root, place))
+    })?;
+    Some(around.name_all(&bad) + &first)
 }
 
 /// Machines that get no keys until an admin decides which of two copies is the right one.

@@ -116,6 +116,20 @@ fn releases_stop_without_enough_custodians_and_the_last_spare_is_reported_before
 }
 
 #[test]
+fn the_root_and_committee_to_reshare_are_named_if_there_are_several() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let details = |tenant: &TenantState, up| custody::no_spare(tenant, &reaching(up, NOW)).expect("no spare");
+    assert!(!details(&tenant, &NODES[..3]).contains("--"));
+    let mut other = tenant.live_root().expect("a root").clone();
+    other.id = RootId::from_bytes([7; 32]);
+    other.committees.push(other.committees[0].clone());
+    other.committees[1].holders = NODES[..3].iter().map(|name| who(name)).collect();
+    tenant.roots.insert(other.id, other);
+    let details = details(&tenant, &NODES);
+    assert!(details.contains("`--root root_07070707 --of-committee 2`"), "{details}");
+}
+
+#[test]
 fn a_root_without_recovery_holders_is_reported() {
     let tenant = state(&TestTenant::new().tenant);
     assert!(codes(&of_tenant(&tenant, &reaching(&NODES, NOW))).contains(&"unrecoverable-root"));

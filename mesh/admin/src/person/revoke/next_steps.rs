@@ -155,7 +155,10 @@ pub fn everywhere(name: &str, was_operator: bool, has_rotated: bool) -> Vec<Next
             "Whatever {name} could copy from nodes stays readable. If {name} could log in to nodes, replace these, and rotate \
              the keys that they could read"
         );
-        steps.push(step(what, ["keymesh node remove NODE".to_owned(), "keymesh key rotate --due".to_owned()]));
+        steps.push(step(
+            what,
+            ["keymesh node remove NODE".to_owned(), "keymesh key rotate --due --tenant TENANT".to_owned()],
+        ));
     }
     steps
 }
