@@ -108,6 +108,11 @@ impl Life {
         self.tool(&self.net.binaries.keymesh).with([&context, timeout]).with(tenant)
     }
 
+    /// Returns the command line without options that select anything. Its default context is Ann's.
+    pub fn plain_keymesh(&self) -> Tool {
+        self.tool(&self.net.binaries.keymesh).setting("KEYMESH_CONTEXT", "people/ann.toml").with([RESPONSE_TIME])
+    }
+
     /// Returns the agent of a machine. All machines have the same `agent.toml`.
     pub fn agent(&self, machine: &str) -> Tool {
         self.agent_with(machine, "agent.toml")

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use sha2::{Digest as _, Sha256};
 
 use super::model::Model;
-use super::steps::{self, Step, disaster, production, roots, second_tenant};
+use super::steps::{self, Step, disaster, production, refusals, roots, second_tenant};
 
 /// The source of a step's choices. A choice depends only on the number and the question, so it stays the same when
 /// shrinking removes other steps.
@@ -63,6 +63,7 @@ impl Action {
             0 if seed.is_multiple_of(2) => production::SET_UP,
             1 if seed % 10 == 2 || seed % 10 == 6 => second_tenant::STEP,
             1 if seed % 10 == 4 => roots::ADD_COMMITTEE,
+            2 if seed % 10 == 2 => refusals::STEP,
             taken if taken < steps + usize::from(model.is_production) => return Some(Self::choose(seed, model, done)),
             _ if model.is_production => disaster::LAST_STEP,
             _ => return None,
@@ -89,7 +90,7 @@ impl Action {
 /// Returns true if a seed may choose a step. Each seed has only half of the steps, so that rare ones meet.
 fn is_enabled(seed: Dice, step: &Step) -> bool {
     match step.name {
-        production::SET_UP | second_tenant::STEP | roots::ADD_COMMITTEE | disaster::LAST_STEP => false,
+        production::SET_UP | second_tenant::STEP | refusals::STEP | roots::ADD_COMMITTEE | disaster::LAST_STEP => false,
         // One is always possible, and a life could not continue without the others.
         "restart-node" | "recover-roots" | "replace-node" => true,
         name => seed.one_in(2, name),

@@ -23,6 +23,7 @@ pub mod nodes;
 mod owners;
 pub mod people;
 pub mod production;
+pub mod refusals;
 mod reinstallation;
 mod reports;
 pub mod roots;
@@ -67,6 +68,7 @@ static TOPICS: &[&[Step]] = &[
     time::STEPS,
     answers::STEPS,
     tenant_file::STEPS,
+    refusals::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

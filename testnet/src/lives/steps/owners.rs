@@ -4,6 +4,7 @@ use super::Step;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FIRST_KEY, Key, KeyState};
+use crate::tool::Json;
 
 pub const STEPS: &[Step] =
     &[Step { name: "move-owned-key", weight: |model| model.weight(model.keys_in(KeyState::Active).len() < 6, 3), run }];
@@ -31,16 +32,22 @@ fn run(life: &mut Life) -> Result<(), Fault> {
     only(life, &next, &first)
 }
 
-fn add(life: &mut Life, machine: &str, flags: &str) -> Result<(), Fault> {
+pub fn add(life: &mut Life, machine: &str, flags: &str) -> Result<(), Fault> {
     let line = format!("machine add {machine} {flags} --out {machine}.join");
     life.interrupt(&life.keymesh("ann"), &line)?;
     let added = life.must("ann", &line)?;
+    endorse(life, &added)?;
+    life.say(format!("{machine}$ keymesh-agent join {machine}.join"));
+    let agent = life.agent_with(machine, &format!("instances/{machine}/agent.toml"));
+    life.soon(|| Ok(agent.json(["join", "--json", &format!("{machine}.join")])?)).map(drop)
+}
+
+/// Lets Bob endorse what Ann's `machine add` has proposed.
+pub fn endorse(life: &mut Life, added: &Json) -> Result<(), Fault> {
     for statement in list(&added.value["changes"]["statements"]) {
         if statement["missing_endorsements"].as_u64() > Some(0) {
             life.must("bob", &format!("endorse {}", text(&statement["statement"])))?;
         }
     }
-    life.say(format!("{machine}$ keymesh-agent join {machine}.join"));
-    let agent = life.agent_with(machine, &format!("instances/{machine}/agent.toml"));
-    life.soon(|| Ok(agent.json(["join", "--json", &format!("{machine}.join")])?)).map(drop)
+    Ok(())
 }

@@ -20,6 +20,15 @@ pub fn check(life: &Life) -> Result<(), Fault> {
     Check::Effect.require(found == *expected, format!("the second tenant had {expected}, and now has {found}"))
 }
 
+/// Runs a command in the second tenant, if there is one.
+pub fn change(life: &mut Life, line: &str) -> Result<(), Fault> {
+    if life.model.second_tenant.is_some() {
+        life.must("ann", &format!("{line} {OPTION}"))?;
+        life.model.second_tenant = Some(life.soon(|| contents(life))?);
+    }
+    Ok(())
+}
+
 fn add(life: &mut Life) -> Result<(), Fault> {
     let nodes = life.model.root().custodians[..3].join(" ");
     let admins = FOUNDERS.map(|name| format!("--admin {name}=people/{name}.key")).join(" ");
