@@ -12,7 +12,8 @@ use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::time::WallTime;
 
-use crate::outlook::{ApprovalLogs, outlook_for_client};
+use crate::access::Machines;
+use crate::outlook::ApprovalLogs;
 
 /// Maximum number of pairs of an instance and a key that are tried, which takes a second or two.
 pub(crate) const MAX_PAIRS: usize = 50_000;
@@ -59,33 +60,30 @@ impl AccessChanges {
         {
             owned.entry(&owner.instance).or_default().insert(key);
         }
-        let clients = clients_by_gateway([tenant, after.tenant()]);
+        let states = [before, after].map(|view| Machines::present(view, now));
         let mut changes = Self { complete: untried.is_empty() && agents <= MAX_PAIRS, ..Self::default() };
         for (agent, bound) in before.agents.iter().take(MAX_PAIRS) {
             let instance = bound.values().next().map(|bound| bound.claim.facts.instance.clone()).unwrap_or_default();
-            let [mut lost, mut gained, mut lost_without] = <[BTreeMap<Option<&str>, Vec<KeyId>>; 3]>::default();
+            let [mut lost, mut gained, mut lost_without] = <[BTreeMap<Option<String>, Vec<KeyId>>; 3]>::default();
             for key in keys.iter().chain(owned.get(instance.as_str()).into_iter().flatten()) {
                 changes.tried += 1;
-                // A gateway also asks for its clients, and policies can distinguish these.
-                let served = tenant.keys.get(key).and_then(|key| clients.get(&(*agent, key.keyring)));
-                for client in [None].into_iter().chain(served.into_iter().flatten().map(|client| Some(*client))) {
-                    let [before, after] =
-                        [before, after].map(|view| outlook_for_client(view, *agent, client, *key, now, logs));
-                    let list = match (before.refused, after.refused) {
-                        (None, Some(_)) => &mut lost,
-                        (Some(_), None) => &mut gained,
-                        (None, None) if before.without_receipt.is_none() && after.without_receipt.is_some() => {
-                            &mut lost_without
-                        }
-                        (None, None) | (Some(_), Some(_)) => continue,
-                    };
-                    list.entry(client).or_default().push(*key);
+                let [before, after] = states.each_ref().map(|machines| machines.access(*agent, *key, logs));
+                let [had, has] = [&before, &after].map(|access| {
+                    let itself = (access.outlook.refused.is_none() && access.clients.is_empty()).then_some(None);
+                    BTreeSet::from_iter(access.clients.iter().cloned().map(Some).chain(itself))
+                });
+                let needs_receipt = before.outlook.without_receipt.is_none() && after.outlook.without_receipt.is_some();
+                let hindered = if needs_receipt { &had & &has } else { BTreeSet::new() };
+                for (list, askers) in
+                    [(&mut lost, &had - &has), (&mut gained, &has - &had), (&mut lost_without, hindered)]
+                {
+                    askers.into_iter().for_each(|client| list.entry(client).or_default().push(*key));
                 }
             }
-            let change = |(client, keys): (Option<&str>, Vec<KeyId>)| AccessChange {
+            let change = |(client, keys): (Option<String>, Vec<KeyId>)| AccessChange {
                 instance: instance.clone(),
                 agent: *agent,
-                client: client.map(str::to_owned),
+                client,
                 keys,
             };
             changes.loses.extend(lost.into_iter().map(change));
@@ -110,15 +108,4 @@ fn interleaved_keys(tenant: &TenantState, scopes: &BTreeSet<Scope>) -> Vec<KeyId
     }
     keys.sort_unstable();
     keys.into_iter().map(|(_, id)| id).collect()
-}
-
-/// Returns the names of the clients for which each gateway asks in either state, by keyring.
-fn clients_by_gateway(states: [&TenantState; 2]) -> BTreeMap<(PrincipalId, KeyringId), BTreeSet<&str>> {
-    let mut clients: BTreeMap<(PrincipalId, KeyringId), BTreeSet<&str>> = BTreeMap::new();
-    for client in states.into_iter().flat_map(|tenant| tenant.clients.values()).flat_map(BTreeMap::values) {
-        for gateway in &client.new.gateways {
-            clients.entry((*gateway, client.new.keyring)).or_default().insert(&client.new.name);
-        }
-    }
-    clients
 }

@@ -79,9 +79,15 @@ pub fn document_at(document: &Document, time: WallTime) -> Option<Document> {
 /// Returns true if the nodes follow the same rules in both states, so that they decide equally about these keys and the same
 /// machine.
 pub fn have_same_rules(before: &TenantState, after: &TenantState, keys: &[KeyId]) -> bool {
-    let state = |tenant: &TenantState, key: &KeyId| tenant.keys.get(key).map(|key| (key.state, key.owner.clone()));
+    let state = |tenant: &TenantState, key: &KeyId| {
+        tenant.keys.get(key).map(|key| {
+            (key.state, key.owner.clone(), key.tenure.as_ref().map(|tenure| tenure.loans.clone()).unwrap_or_default())
+        })
+    };
     before.policies == after.policies
         && before.denials == after.denials
+        && before.clients == after.clients
+        && before.fleets == after.fleets
         && before.grants == after.grants
         && before.approvals == after.approvals
         && before.histories == after.histories

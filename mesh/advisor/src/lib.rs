@@ -10,6 +10,7 @@
 //! | What do `keymesh status`, `/healthz`, metrics, alerts and the console report? | [`conditions`] |
 //! | Which nodes does a new mesh need, and which failures does it survive? | [`planner`] |
 //! | What would a policy change, and why is a request refused? | [`policy`], [`outlook`] |
+//! | Who can get a key? | [`access`] |
 //! | Who would have got a key in the past? | [`history`] |
 //! | Did a recorded request end with a key? | [`requests`] |
 //! | Who can enrol in a fleet, and what prevents that? | [`fleets`] |
@@ -19,6 +20,8 @@
 //! | What depends on too few admins? | [`trust_basis`] |
 //! | How are concurrent edits of texts merged? | [`materialise`] |
 
+#[doc(hidden)]
+pub mod access;
 mod access_changes;
 #[doc(hidden)]
 pub mod assessment;

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::access::{Machines, clients_for};
 use keymesh_advisor::fleets::former_members;
 use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, outlook_for_client};
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
@@ -136,12 +137,17 @@ pub fn access_of(
         }
     };
     let client = client.or(audited.as_ref().and_then(|record| record.client.clone()));
-    if client.is_some() {
-        part.load_clients()?;
-    }
+    part.load_clients()?;
     let (policies, undecided) = (part.policies()?, part.undecided()?);
     let in_force = EvaluationContext::of_view(part.view(machine), policies, clock::best(env));
     let mut context = if draft.is_empty() { in_force } else { in_force.with(draft) };
+    // A gateway asks only for its clients.
+    let client = client.or_else(|| {
+        let agent = machine.holders.first().filter(|_| audited.is_none())?.agent;
+        let permitted =
+            Machines::present(&context.view, context.now).access(agent, key, &ApprovalLogs::default()).clients;
+        permitted.into_iter().chain(clients_for(context.tenant(), agent, key).map(str::to_owned)).next()
+    });
     (context.names, context.client) = (names::principal_names(env, part.tenant()), client);
     let audit_facts = AuditFacts {
         logs: approval_logs::read(env, &doors, context.tenant(), Some(key)),
@@ -151,7 +157,10 @@ pub fn access_of(
             requests.records.into_iter().rev().find(|record| record.key == Some(key))
         },
     };
-    let answer = answer(&context, machine, key, &audit_facts, &undecided);
+    let mut answer = answer(&context, machine, key, &audit_facts, &undecided);
+    answer.why.extend(
+        context.client.iter().map(|client| printable(&format!("the machine asks as a gateway, for client {client}"))),
+    );
     Ok(OneOf::Usual(AccessExplanation::new(&context, id, key, audited, answer)))
 }
 

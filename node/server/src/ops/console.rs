@@ -9,8 +9,9 @@ mod waiting;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use keymesh_advisor::access::{Access, Machines, purpose};
 use keymesh_advisor::names::Names;
-use keymesh_advisor::outlook::{ApprovalLogs, outlook};
+use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_advisor::proposal::Lines;
 use keymesh_entries::visible_part::VisiblePart;
@@ -188,7 +189,7 @@ impl Node {
     ) -> Result<Vec<(Change, Lines)>, WireError> {
         let proposals = self.proposals(caller, ids).await?.into_iter();
         self.search(move || {
-            proposals.map(|(change, details)| (change, details.finish_at(clock::now().wall).lines)).collect()
+            proposals.map(|(change, details)| (change, details.finish_at(clock::wall()).lines)).collect()
         })
         .await
     }
@@ -214,6 +215,16 @@ impl Node {
         key: KeyId,
         wants: impl Fn(&InstanceFacts) -> bool + Send + 'static,
     ) -> Result<Openers, WireError> {
+        Ok(self.openers_with_purposes(caller, key, wants).await?.0)
+    }
+
+    /// Like [`Node::openers_of`], and describes for what each machine gets the key.
+    pub(crate) async fn openers_with_purposes(
+        &self,
+        caller: &Caller,
+        key: KeyId,
+        wants: impl Fn(&InstanceFacts) -> bool + Send + 'static,
+    ) -> Result<(Openers, Vec<String>), WireError> {
         let tenant = self.visible_tenant(caller)?.whole().cloned().ok_or_else(WireError::refused)?;
         if !tenant.tenant().keys.contains_key(&key) {
             return Err(WireError::new(Code::NotFound, format!("the tenant has no key {key}")));
@@ -243,23 +254,39 @@ fn tenants_of(view: &View, principal: PrincipalId, after: Option<TenantId>) -> T
     page
 }
 
-fn openers_of(tenant: &Arc<TenantView>, key: KeyId, wants: impl Fn(&InstanceFacts) -> bool, now: WallTime) -> Openers {
+fn openers_of(
+    tenant: &Arc<TenantView>,
+    key: KeyId,
+    wants: impl Fn(&InstanceFacts) -> bool,
+    now: WallTime,
+) -> (Openers, Vec<String>) {
+    let known = tenant.tenant().keys.get(&key);
+    let borrowers = known.iter().flat_map(|key| &key.tenure).flat_map(|tenure| tenure.loans.keys());
+    let holders = known.and_then(|key| key.owner.as_deref()).into_iter().chain(borrowers);
+    let (all, mut purposes) =
+        (Machines::with_renewals(tenant, holders.map(|one| one.instance.as_str()), now), Vec::new());
     // How often nodes used approvals is in all of their logs, and this node has only its own.
     let (logs, mut found) = (ApprovalLogs::default(), Openers::default());
-    let machines = tenant.agents.iter().filter_map(|(agent, bound)| Some((agent, &bound.values().next()?.claim.facts)));
+    let machines =
+        all.view.agents.iter().filter_map(|(agent, bound)| Some((agent, &bound.values().next()?.claim.facts)));
     for (agent, facts) in machines.filter(|(_, facts)| wants(facts)) {
         if found.examined == MAX_EVALUATED {
             found.has_more = true;
             break;
         }
         found.examined += 1;
-        let outlook = outlook(tenant, *agent, key, now, &logs);
+        let Access { outlook, clients, must_renew, .. } = all.access(*agent, key, &logs);
         if outlook.refused.is_none() {
             let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
+            purposes.push(purpose(
+                if is_for_volumes { "volumes" } else { "volumes and services" },
+                &clients,
+                must_renew,
+            ));
             found.machines.push(Opener { facts: facts.clone(), is_for_volumes });
         } else if !outlook.unknown.is_empty() {
             found.uncertain += 1;
         }
     }
-    found
+    (found, purposes)
 }

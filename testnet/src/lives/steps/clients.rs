@@ -3,7 +3,7 @@
 use super::{Step, machines};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::gateway::CLIENTS;
-use crate::lives::life::Life;
+use crate::lives::life::{Life, text};
 use crate::lives::model::Data;
 
 pub const STEPS: &[Step] = &[
@@ -37,8 +37,14 @@ pub const STEPS: &[Step] = &[
             let name = life.dice.name("secret");
             life.say(format!("a client of Vault's API writes {name}"));
             life.soon(|| Ok(life.vault()?.write(&name, &name)?))?;
-            life.model.data.insert(name, Data::Secret);
-            Ok(())
+            life.model.data.insert(name.clone(), Data::Secret);
+            // The next check reads it.
+            life.soon(|| {
+                let report = life.look("report access")?;
+                let mut entries = report.list("/access")?.iter().filter(|entry| entry["clients"].is_array());
+                let is_listed = entries.any(|entry| text(&entry["key_path"]).contains(&name));
+                Check::Effect.require(is_listed, format!("`report access` names no client for {name}"))
+            })
         },
     },
     Step {

@@ -1,19 +1,20 @@
-//! Report on who could open a volume, now or in a past period, according to the nodes' decision ([`outlook`]).
+//! Report on who could get a key, now or in a past period, according to [`Machines::access`].
 
 mod key_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use keymesh_advisor::access::{Access, Machines, heirs, purpose};
 use keymesh_advisor::history::{History, have_same_rules};
-use keymesh_advisor::outlook::{ApprovalLogs, outlook};
+use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::tenant::ByRoot;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_mesh::view::{BoundAgent, TenantView};
-use keymesh_wire::body::CustodyClass;
+use keymesh_wire::body::{Body, CustodyClass};
 use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
@@ -61,6 +62,12 @@ pub struct AccessEntry {
     /// `volumes` if services do not get the key, otherwise `any`.
     #[serde(rename = "use")]
     pub purpose: &'static str,
+    /// The clients for which it gets the key, if it is a gateway.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub clients: Vec<String>,
+    /// True if its membership has ended, but it can renew without a person.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub must_renew: bool,
 }
 
 /// An instance that received a key, or a part of it, but would not get it now.
@@ -80,7 +87,7 @@ impl AccessEntries {
                 entry.instance.clone(),
                 entry.zone.clone(),
                 entry.launched_by.clone(),
-                entry.purpose.to_owned(),
+                purpose(entry.purpose, &entry.clients, entry.must_renew),
                 cell(entry.last_release.map(moment)),
             ]
         };
@@ -136,22 +143,22 @@ impl Search<'_> {
     /// Adds the machines among `agents` that would get a key at this time.
     fn evaluate<'a>(
         &mut self,
-        view: &Arc<TenantView>,
+        machines: &Machines,
         agents: impl Iterator<Item = &'a PrincipalId>,
-        now: WallTime,
         logs: &ApprovalLogs,
     ) -> Result<(), AdminError> {
+        let view = &machines.view;
         let groups = KeyGroups::of(view.tenant(), self.keys);
         for agent in agents {
             let instances = view.agents.get(agent).into_iter().flat_map(|bound| bound.values());
             let own = groups.own(agent, instances.map(|bound| bound.claim.facts.instance.as_str()));
             for key in own.iter().chain(&groups.named) {
-                self.decide(view, (*key, *agent), now, logs)?;
+                self.decide(machines, (*key, *agent), logs)?;
             }
             for alike in groups.by_keyring.values() {
                 for key in alike.iter().filter(|key| !own.contains(key)) {
                     if self
-                        .decide(view, (*key, *agent), now, logs)?
+                        .decide(machines, (*key, *agent), logs)?
                         .is_some_and(|refusal| groups.applies_to_all(&refusal))
                     {
                         break;
@@ -165,12 +172,13 @@ impl Search<'_> {
     /// Adds a machine if it would get a key. Otherwise, returns the reason.
     fn decide(
         &mut self,
-        view: &Arc<TenantView>,
+        machines: &Machines,
         (key, agent): (KeyId, PrincipalId),
-        now: WallTime,
         logs: &ApprovalLogs,
     ) -> Result<Option<RefusalReason>, AdminError> {
-        if self.found.contains_key(&(key, agent)) {
+        let (view, known) = (&machines.view, self.found.get(&(key, agent)));
+        // Later in a period, a machine can renew, and a gateway can get more clients.
+        if known.is_some_and(|known| !known.must_renew && known.clients.is_empty()) {
             return Ok(None);
         }
         self.decisions += 1;
@@ -183,14 +191,22 @@ impl Search<'_> {
             return Err(AdminError::usage(what)
                 .hint("create the reports one by one, and name some keys: keymesh report access PATH"));
         }
-        let outlook = outlook(view, agent, key, now, logs);
+        let Access { outlook, mut clients, must_renew, .. } = machines.access(agent, key, logs);
         self.has_gaps |= !outlook.unknown.is_empty();
         let bound = view.agents.get(&agent).and_then(|bound| bound.values().next());
         let Some(facts) = bound.map(|bound| &bound.claim.facts).filter(|_| outlook.refused.is_none()) else {
-            return Ok(outlook.refused);
+            // A client can be limited to some keys, so a gateway's refusal says nothing about the others.
+            let tenant = view.tenant();
+            let is_gateway = tenant.keys.get(&key).is_some_and(|key| tenant.is_gateway_of(&key.keyring, &agent));
+            return Ok(outlook.refused.filter(|_| !is_gateway));
         };
         let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
+        clients.extend(known.into_iter().flat_map(|known| known.clients.clone()));
+        clients.sort_unstable();
+        clients.dedup();
         let entry = AccessEntry {
+            clients,
+            must_renew: must_renew && known.is_none_or(|known| known.must_renew),
             key,
             key_path: key_path(view.tenant(), &key),
             instance: facts.instance.clone(),
@@ -208,6 +224,7 @@ impl Search<'_> {
     /// Adds the machines that would have got a key at any time in a period.
     fn evaluate_period(&mut self, document: &Document, since: WallTime, until: WallTime) -> Result<(), AdminError> {
         let Some(mut history) = History::of(document) else { return Ok(()) };
+        let members = all_members(document);
         let (mut time, mut before) = (since, None::<Arc<TenantView>>);
         loop {
             history.advance_to(time);
@@ -220,9 +237,12 @@ impl Search<'_> {
                         before.agents.get(agent).is_some_and(|known| known == bound)
                     };
                     let new = view.agents.iter().filter(|(agent, bound)| !is_known(agent, bound));
-                    self.evaluate(&view, new.map(|(agent, _)| agent), time, &unused)?;
+                    self.evaluate(&Machines::present(&view, time), new.map(|(agent, _)| agent), &unused)?;
                 }
-                _ => self.evaluate(&view, view.agents.keys(), time, &unused)?,
+                _ => {
+                    let machines = Machines::with_renewals(&view, members.iter().copied(), time);
+                    self.evaluate(&machines, machines.view.agents.keys(), &unused)?;
+                }
             }
             before = Some(view);
             match history.next_change().filter(|next| *next < until) {
@@ -231,6 +251,15 @@ impl Search<'_> {
             }
         }
     }
+}
+
+/// Returns all instances that ever applied to a fleet.
+fn all_members(document: &Document) -> BTreeSet<&str> {
+    let members = document.graph().entries().iter().filter_map(|entry| match entry.statement.body()? {
+        Body::VoteEnrolment(vote) => vote.facts.fleet().map(|_| vote.facts.instance.as_str()),
+        _ => None,
+    });
+    members.collect()
 }
 
 pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) -> Result<Report, AdminError> {
@@ -244,8 +273,8 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
             let Some(view) = TenantView::build(state, None, Ciphertexts::default(), &mut BTreeMap::new()) else {
                 unreachable!("fetched as a tenant's document and checked to be one")
             };
-            let view = Arc::new(view);
-            search.evaluate(&view, view.agents.keys(), sources.now, logs)?;
+            let machines = Machines::with_renewals(&Arc::new(view), all_members(&sources.held.document), sources.now);
+            search.evaluate(&machines, machines.view.agents.keys(), logs)?;
         }
     }
     let mut last: BTreeMap<(KeyId, &str), WallTime> = BTreeMap::new();
@@ -286,10 +315,18 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
         let lessees = list_words(&sources.names.sorted(lessees));
         format!("leased keys can also be read by root on the nodes that lease them: {lessees}")
     });
+    let heirs = BTreeSet::from_iter(keys.iter().filter_map(|key| heirs(tenant, key)));
     let entries = AccessEntries { access, former_access };
     Ok(Report {
         sections: entries.sections(sources.until.is_some()),
-        notes: search.has_gaps.then(|| UNKNOWN.to_owned()).into_iter().chain(halted).chain(readers).collect(),
+        notes: search
+            .has_gaps
+            .then(|| UNKNOWN.to_owned())
+            .into_iter()
+            .chain(halted)
+            .chain(heirs)
+            .chain(readers)
+            .collect(),
         entries: Entries { access: Some(entries), ..Entries::default() },
         ..Report::default()
     })

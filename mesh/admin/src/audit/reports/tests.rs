@@ -122,6 +122,8 @@ fn access() -> Report {
         launched_by: "deploy".into(),
         last_release: None,
         purpose: "volumes",
+        clients: Vec::new(),
+        must_renew: false,
     };
     let former = FormerAccess { key, key_path, instance: instance(), last_release: NOW };
     let entries = AccessEntries { access: vec![entry], former_access: vec![former] };

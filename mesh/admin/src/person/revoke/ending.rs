@@ -82,6 +82,9 @@ impl Ending {
                 }
             }
         }
+        if admins.len() == 3 && admins.contains_key(signer) {
+            self.warnings.push(kind.warning_of_two("this leaves"));
+        }
         if admins.len() == 2 {
             self.warnings.push(format!(
                 "There are only {}, so {name} has to agree to the removal, too: keymesh endorse. Until then, {name} stays \
@@ -118,6 +121,13 @@ mod tests {
 
     fn kinds(ending: &Ending) -> Vec<&'static str> {
         ending.steps.iter().map(|(body, _)| body.kind()).collect()
+    }
+
+    #[test]
+    fn the_removal_of_the_third_operator_gets_a_warning() {
+        assert!(
+            plan(&TestDocument::mesh().document, "cem", "ann").warnings.concat().contains("leaves only two operators")
+        );
     }
 
     #[test]

@@ -60,7 +60,7 @@ impl<'t> KeyGroups<'t> {
             | Reason::MembershipEnded
             | Reason::OtherRoot
             | Reason::OtherScope => true,
-            Reason::OnlyForClients | Reason::NoPermit => true,
+            Reason::NoPermit => true,
             _ => matches!(refusal, RefusalReason::Policy(_)) && !self.reads_names,
         }
     }
@@ -70,6 +70,7 @@ impl<'t> KeyGroups<'t> {
 mod tests {
     use std::sync::Arc;
 
+    use keymesh_advisor::access::Machines;
     use keymesh_advisor::outlook::{ApprovalLogs, outlook};
     use keymesh_mesh::cold_store::Ciphertexts;
     use keymesh_mesh::view::TenantView;
@@ -97,7 +98,7 @@ mod tests {
             view.sharings.extend(fleet.state().live_roots().map(|root| (root.id, Vec::new())));
             let (view, logs) = (Arc::new(view), ApprovalLogs::new([], []));
             let mut search = Search { keys: &keys, found: BTreeMap::new(), decisions: 0, has_gaps: false };
-            search.evaluate(&view, view.agents.keys(), day(1), &logs).expect("few enough");
+            search.evaluate(&Machines::present(&view, day(1)), view.agents.keys(), &logs).expect("few enough");
             let every = keys.iter().flat_map(|key| view.agents.keys().map(|agent| (*key, *agent)));
             let expected: BTreeSet<_> =
                 every.filter(|(key, agent)| outlook(&view, *agent, *key, day(1), &logs).refused.is_none()).collect();

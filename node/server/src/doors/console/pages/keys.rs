@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use keymesh_advisor::access::heirs;
 use keymesh_advisor::words::{self, state_word};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, Lookup};
@@ -147,8 +148,9 @@ async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
     let filter = selection.clone();
     let wants =
         move |of: &InstanceFacts| filter.wants([&of.instance, &of.zone, &of.image, &of.launched_by].into_iter());
-    let openers = visit.node.openers_of(&visit.caller(), key, wants).await?;
-    let mut rows = selection.sort(openers.machines.into_iter().map(opener_row));
+    let (openers, purposes) = visit.node.openers_with_purposes(&visit.caller(), key, wants).await?;
+    let mut rows = selection.sort(openers.machines.into_iter().zip(purposes).map(opener_row));
+    rows.gaps.extend(heirs(state, &key).map(|heirs| format!("Other machines can get it, too: {heirs}.")));
     if openers.has_more {
         rows.gaps.push(format!("Only {} machines were examined. Narrow the filter.", number(MAX_EVALUATED)));
     }
@@ -171,9 +173,8 @@ async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
     }))
 }
 
-pub(super) fn opener_row(Opener { facts, is_for_volumes }: Opener) -> [String; 5] {
-    let purpose = if is_for_volumes { "volumes" } else { "volumes and services" };
-    [facts.instance, facts.zone, facts.image, facts.launched_by, purpose.to_owned()]
+pub(super) fn opener_row((Opener { facts, .. }, purpose): (Opener, String)) -> [String; 5] {
+    [facts.instance, facts.zone, facts.image, facts.launched_by, purpose]
 }
 
 pub(super) fn access_content(path: &str, key: &KeyId, rows: &Rows<5>, is_halted: bool) -> Markup {
