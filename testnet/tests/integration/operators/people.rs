@@ -117,12 +117,13 @@ fn commands_at_a_terminal_show_the_impact_and_ask_first(mesh: &ReadyMesh) {
     let flagged = admin.at_terminal(100, "", ["key", "deactivate", "payments/disks/db", "--yes"]).expect("runs");
     assert!(!text_of(&flagged, 0).contains("Continue?"));
 
-    // No table is wider than the terminal. Warnings, notes and the next step contain ids and commands to copy, so the
+    // No table is wider than the terminal. Warnings, notes and advice contain ids and commands to copy, so the
     // terminal wraps them.
     for line in [["key", "list"].as_slice(), &["status"]] {
         let shown = text_of(&admin.at_terminal(90, "", line).expect("runs"), 0);
-        let tables =
-            shown.lines().filter(|line| !["WARNING: ", "NOTE: ", "next: "].iter().any(|word| line.contains(word)));
+        let tables = shown
+            .lines()
+            .filter(|line| !["WARNING: ", "NOTE: ", "next: ", "`keymesh "].iter().any(|word| line.contains(word)));
         let widest = tables.map(|line| line.trim_end().chars().count()).max().unwrap_or(0);
         assert!(widest <= 90, "{line:?} takes {widest} columns:\n{shown}");
     }
