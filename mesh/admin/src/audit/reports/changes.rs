@@ -100,6 +100,9 @@ pub struct ChangeEntries {
 #[derive(Debug, Serialize)]
 pub struct ChangeEntry {
     pub statement: StatementId,
+    /// For a step, the id by which admins know its change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_of: Option<StatementId>,
     /// The time of signing, by the author's clock.
     pub time: WallTime,
     pub area: Area,
@@ -122,7 +125,7 @@ impl ChangeEntries {
                 change.proposed_by_name.clone(),
                 list_cell(&endorsers),
                 change.state.clone(),
-                short(&change.statement),
+                short(&change.step_of.unwrap_or(change.statement)),
             ]
         };
         vec![Section {
@@ -158,7 +161,25 @@ pub fn endorsements(document: &Document, names: &Names) -> BTreeMap<StatementId,
         });
         endorsed.insert(graph.entries().id(step), by.collect());
     }
+    // A closed change has no support any more, but the endorsements of its proposal remain on record.
+    for (step, proposal) in closed_steps(document) {
+        endorsed.insert(step, endorsed.get(&proposal).cloned().unwrap_or_default());
+    }
     endorsed
+}
+
+/// Returns the proposal of each step whose change was closed.
+fn closed_steps(document: &Document) -> BTreeMap<StatementId, StatementId> {
+    let (graph, authority) = (document.graph(), document.authority());
+    let mut closed = BTreeMap::new();
+    for proposal in
+        graph.frame().iter().copied().filter(|index| authority.is_valid(*index) && authority.is_closed(*index))
+    {
+        for step in authority.steps_of(proposal).into_iter().filter(|step| authority.is_closed(*step)) {
+            closed.entry(graph.entries().id(step)).or_insert(graph.entries().id(proposal));
+        }
+    }
+    closed
 }
 
 /// Returns the status of a change in a few words.
@@ -173,7 +194,7 @@ pub fn state_words(status: &StatementStatus) -> String {
 
 pub fn report(sources: &Sources) -> Report {
     let (document, names) = (&sources.held.document, &sources.names);
-    let mut endorsed = endorsements(document, names);
+    let (mut endorsed, closed) = (endorsements(document, names), closed_steps(document));
     let statements = || document.graph().entries().iter().map(|entry| &entry.statement);
     let mut entries = ChangeEntries { changes: Vec::new() };
     let mut changes: Vec<_> = statements()
@@ -187,6 +208,7 @@ pub fn report(sources: &Sources) -> Report {
         let by = endorsed.remove(&id).unwrap_or_default();
         entries.changes.push(ChangeEntry {
             statement: id,
+            step_of: closed.get(&id).copied().or_else(|| document.change_with(&id)),
             time: statement.time(),
             area,
             kind: body.kind(),
@@ -204,5 +226,34 @@ pub fn report(sources: &Sources) -> Report {
         marks: marks.collect(),
         entries: Entries { changes: Some(entries), ..Entries::default() },
         ..Report::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::body::{ChangeProposal, NewPolicy, Scope, Step};
+
+    use super::*;
+    use crate::testing::document::{TestDocument, key_of};
+
+    #[test]
+    fn the_step_of_a_closed_change_keeps_its_proposal_and_its_endorsers() {
+        let mut tenant = TestDocument::tenant(3);
+        let adoption = tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
+        tenant.sign("bob", &Body::Endorse(adoption));
+        tenant.sign("cem", &Body::Endorse(adoption));
+        tenant.make_block();
+        let block = tenant.document.blocks().last().expect("a block").proposal;
+        let policy = Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text: String::new() });
+        let step =
+            tenant.sign_after("ann", &[tenant.heads(), vec![block]].concat(), &Body::Step(Step::new(block, policy)));
+        let change = tenant.sign("ann", &Body::ProposeChange(ChangeProposal::new(step, None)));
+        tenant.sign("bob", &Body::Endorse(change));
+        assert!(closed_steps(&tenant.document).is_empty());
+        tenant.sign("ann", &Body::Withdraw(change));
+        tenant.make_block();
+        assert_eq!(closed_steps(&tenant.document), [(step, change)].into());
+        let endorsed = endorsements(&tenant.document, &Names::default());
+        assert_eq!(Vec::from_iter(endorsed[&step].iter().map(|one| one.person)), [key_of("bob").principal()]);
     }
 }

@@ -179,6 +179,7 @@ fn unusual() -> Report {
 fn changes() -> Report {
     let person = |number| PrincipalId::from_bytes([number; 32]);
     let change = ChangeEntry {
+        step_of: None,
         statement: StatementId::from_bytes([5; 32]),
         time: NOW,
         area: Area::Right,

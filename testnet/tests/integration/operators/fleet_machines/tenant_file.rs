@@ -169,6 +169,7 @@ fn a_ci_proposes_and_admins_see_who_loses_keys() {
     assert_eq!(scene.applied("ci", "tenant.toml --prune", 0)["other_proposals"][0]["state"], "withdrawn");
     scene.typed("bob", &format!("endorse {typo}"), "y\n", 1, "is not a pending proposal; its change was withdrawn");
     scene.typed("bob", "policy history", "", 0, "its change was withdrawn or closed");
+    scene.typed("bob", "report changes", "", 0, &typo[..12]);
     ok(&machine, TEST);
 
     // Even the removals of a proposer wait.
