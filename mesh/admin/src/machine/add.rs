@@ -10,6 +10,7 @@ mod replacement;
 mod retry;
 mod rights;
 
+use std::cell::Cell;
 use std::fmt;
 use std::sync::Arc;
 
@@ -196,10 +197,21 @@ fn add_with(env: &Env, new: &NewMachine, exemption: Exemption) -> Result<Additio
     if new.valid.0 == 0 {
         return Err(AdminError::usage("with --valid 0, the ticket would expire at once").hint("pass a time such as 1h"));
     }
-    repeated(env, || excerpts::edit_visible(env, NodeSelection::First, |part| plan(env, new, exemption, part)))
+    let old = Cell::new(None);
+    let planned = repeated(env, || {
+        excerpts::edit_visible(env, NodeSelection::First, |part| plan(env, new, exemption, part, &old))
+    });
+    planned.map_err(|error| old.get().iter().map(replacement::still_bound).fold(error, AdminError::hint))
 }
 
-fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTenant) -> Result<Addition, AdminError> {
+/// Plans the addition. Sets `replaced` to the agent that it is to revoke, even if it fails afterwards.
+fn plan(
+    env: &Env,
+    new: &NewMachine,
+    exemption: Exemption,
+    mut part: PartialTenant,
+    replaced: &Cell<Option<PrincipalId>>,
+) -> Result<Addition, AdminError> {
     let signer = env.signer()?;
     let launcher = new.launcher.clone().unwrap_or_else(|| signer.clone());
     if new.replace.is_some() {
@@ -212,6 +224,7 @@ fn plan(env: &Env, new: &NewMachine, exemption: Exemption, mut part: PartialTena
     }
     let replacement = new.replace.as_ref().map(|old| Replacement::of(&instance, &known.holders, old)).transpose()?;
     let (agent, replaces) = (enrolled_agents(&known.holders).first().copied(), replacement.is_some());
+    replaced.set(agent.filter(|_| replaces));
     let mut needs = Needs::of(&part, &known, &launcher.principal(), &signer.principal(), replacement, new.permit)?;
     needs.exempts_owners = exemption == Exemption::AllOwners;
     // Otherwise, a new agent would put versions that others know into the machine's volumes.

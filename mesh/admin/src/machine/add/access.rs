@@ -9,6 +9,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{KeyState, NewPolicy, Owner, OwnerChange, Scope};
 use keymesh_wire::ids::KeyId;
 
+use super::retry::AFTER_THE_BLOCK;
 use super::rights::Needs;
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::permits::{self, FOR_OWNERS, Permit};
@@ -146,7 +147,7 @@ impl Needs {
             Prospect::Refused(reason) => {
                 let waits = written.iter().flat_map(|scope| &tenant.policies[scope]).any(|head| head.waits);
                 return Err(self.refused(tenant, &key, &reason).hint(match waits {
-                    true => "a new policy waits for the nodes; see `keymesh status`, and repeat this afterwards".into(),
+                    true => format!("a new policy waits for the nodes; {AFTER_THE_BLOCK}"),
                     false => format!(
                         "change the policy of {}, sign with a launcher that it permits (--launcher-key), or make an \
                          exception for this machine: pass --permit",

@@ -10,6 +10,9 @@ use crate::session::env::{Env, PROBE_PAUSE};
 /// Maximum number of attempts of one step.
 const ATTEMPTS: u32 = 8;
 
+/// The end of the hint of each error that lasts only until a policy has its block.
+pub const AFTER_THE_BLOCK: &str = "see `keymesh status`, and repeat this afterwards";
+
 /// Runs a step until it succeeds or fails for a lasting reason.
 pub fn repeated<T>(env: &Env, mut step: impl FnMut() -> Result<T, AdminError>) -> Result<T, AdminError> {
     for attempt in 1.. {
@@ -40,8 +43,12 @@ fn pause(error: &AdminError, attempt: u32, was_slow: bool, random: u8) -> Option
     // Without a quorum, a team's command asks for the whole document, which nodes refuse.
     let is_unanswered = error.answers.iter().any(|code| code.is_none_or(|code| code == Code::Refused));
     let spread = Duration::from_millis(u64::from(random)) * attempt;
+    let lacks_block = error.hints.iter().any(|hint| hint.ends_with(AFTER_THE_BLOCK));
     match was_slow {
         _ if attempt >= ATTEMPTS => None,
+        // Each attempt waits for the silent nodes again.
+        true if lacks_block => (attempt == 1).then_some(PROBE_PAUSE),
+        false if lacks_block => Some(Duration::from_millis(250) * attempt + spread),
         true => (is_race || is_unanswered).then(|| PROBE_PAUSE + 24 * spread),
         false => is_race.then(|| Duration::from_millis(100) + 2 * spread),
     }
@@ -59,5 +66,16 @@ mod tests {
         };
         assert_eq!([repetitions(Some(Code::Ambiguous), false), repetitions(None, true)], [7, 7]);
         assert_eq!([repetitions(Some(Code::NotAuthorised), true), repetitions(None, false)], [0, 0]);
+    }
+
+    #[test]
+    fn the_block_of_another_policy_is_awaited_briefly() {
+        let error = AdminError::new(ErrorKind::Policy, "");
+        assert_eq!(pause(&error, 1, false, 0), None);
+        let error = error.hint(AFTER_THE_BLOCK);
+        for was_slow in [false, true] {
+            let total: Duration = (1..100).map_while(|attempt| pause(&error, attempt, was_slow, u8::MAX)).sum();
+            assert!((5..15).contains(&total.as_secs()), "{total:?}");
+        }
     }
 }
