@@ -13,8 +13,8 @@ as() { mkdir -p "$1"; export KEYMESH_CONTEXT="$PWD/$1/context.toml"; }
 typing() { printf '%s\n' $1 '' | script -qec "exec keymesh --timeout=30s ${*:2}" /dev/null; }
 # Agrees to the first change that a command lists. The first attempt only learns the word that confirms it.
 agree() {
-    word=$({ typing '1 no' "$@" || true; } | sed -n 's/.*To agree, type `\([^`]*\)`.*/\1/p')
-    [ "$word" != name-holders ] || word+=' dan.holder eve.holder fay.holder yes'
+    word=$({ typing '1 no' "$@" || true; } | sed -n 's/.*To agree, type `\([^`]*\)`.*/\1/p; s/.*gave you personally.*/name-holders/p')
+    [ "$word" != name-holders ] || word="dan.holder eve.holder fay.holder $word yes"
     typing "1 $word" "$@"
 }
 # Waits until `keymesh status` names this step.

@@ -96,6 +96,11 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
         drop(proposal::endorse_listed(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))?);
     }
     if is_asked(env) {
+        // This comes first, because the user could copy the fingerprints from the description.
+        for holders in chosen.iter().map(|one| &one.pending).filter(|one| one.kind == "name-holders") {
+            env.progress(printable(&format!("In {}, this is a proposal to {}.", holders.place, holders.words)));
+            Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
+        }
         env.progress(harmless(&format!("{}\n", change.describe())));
         if confirm::answer(&printable(&format!("This changes rights or rules. To agree, type `{name}`:")))? != name {
             return Err(AdminError::declined().hint(format!("the answer was not `{name}`")));
@@ -110,9 +115,6 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
         }
     }
     let listed: Vec<_> = chosen.iter().map(|one| &one.pending).collect();
-    for holders in listed.iter().filter(|one| one.kind == "name-holders") {
-        Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
-    }
     let plan = if is_asked(env) { proposal::endorse_described } else { proposal::endorse_listed };
     let mut output = Consent::default().apply(env, plan(env, &listed)?)?;
     for Proposal { name, .. } in chosen.iter().filter(|one| one.pending.kind == "remove-admin") {
