@@ -36,6 +36,7 @@ use crate::session::subject::{self, Spelling};
 use crate::text::format::{count, list_words};
 use crate::text::names::key_path;
 use crate::text::time::moment;
+use crate::warning::WarningKind;
 
 /// Default duration of an approval: enough for a machine that boots.
 pub(crate) const DEFAULT_DURATION: Millis = Millis::seconds(15 * 60);
@@ -392,7 +393,10 @@ fn decide_in(env: &Env, mut part: PartialTenant, word: &DecisionRequest, effect:
     }
     limits.retain(|limit| !limit.is_unlimited());
     if effect == Effect::Approve && word.uses.is_none() && word.lasts > DEFAULT_DURATION {
-        env.progress("note: later requests need new approvals; `--any` approves all of them until the end");
+        env.warn(
+            WarningKind::LimitedEffect,
+            "later requests need new approvals; `--any` approves all of them until the end",
+        );
     }
     let (instance, name) = (meant[0].facts.instance.clone(), word.instance.clone());
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {

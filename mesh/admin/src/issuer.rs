@@ -88,7 +88,7 @@ pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
     Ok(Draft::of(env, changes).warn(replaced).send(NodeSelection::All, move |_, sent| {
         let sent = sent.report();
         let text = format!("{issuer} {} trusted", sent.verb());
-        ChangeOutcome::new(sent, text).line(next).facts(facts)
+        ChangeOutcome::new(sent, text).notes([next]).facts(facts)
     }))
 }
 

@@ -177,7 +177,7 @@ pub(crate) fn create_for(
                 let class = Some(class_word(&CustodyClass::Quorum));
                 let outcome = created(sent.report(), sent.held.tenant(), (keyring, class), &path, (key, version));
                 outcome
-                    .line(defaults::first_keyring_note(&ring))
+                    .notes([defaults::first_keyring_note(&ring)])
                     .with(CreatedKey { first: KeyVersion { key, version }, path })
             }));
         }
@@ -256,7 +256,7 @@ pub fn rotate(
         let note = previous
             .map(|previous| format!("{}: keymesh-agent key get {text} --key-version {previous}", rotate::PROGRAMS));
         Ok(rotated(sent, &text, (id, version_id), versions)
-            .lines(note)
+            .notes(note)
             .with(KeyVersion { key: id, version: version_id }))
     }))
 }

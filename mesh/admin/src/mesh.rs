@@ -30,6 +30,7 @@ use crate::text::names::Names;
 use crate::text::natural_order::natural_key;
 use crate::text::table::Table;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// A mesh to create.
 #[derive(Debug, Clone)]
@@ -95,9 +96,12 @@ pub fn found(env: &Env, found: NewMesh) -> Result<Procedure<FoundedMesh>, AdminE
             }
         };
         let kept = aside.as_ref().map(|copy| kept_context_note(copy));
-        let unused = (env.tenant_flag().is_some() || env.has_node_flag()).then(|| {
-            "NOTE: --tenant and --node have no effect here: a new mesh has no tenants and no nodes".to_owned()
-        });
+        if env.tenant_flag().is_some() || env.has_node_flag() {
+            env.warn(
+                WarningKind::LimitedEffect,
+                "--tenant and --node have no effect here: a new mesh has no tenants and no nodes",
+            );
+        }
         let report = FoundedMesh {
             mesh,
             name: found.name.clone(),
@@ -107,7 +111,7 @@ pub fn found(env: &Env, found: NewMesh) -> Result<Procedure<FoundedMesh>, AdminE
             warning: Admins::new(people, Role::Operator).warning(),
             endorsements: found.endorsements,
             operators: people,
-            notes: kept.into_iter().chain(unused).collect(),
+            notes: kept.into_iter().collect(),
         };
         Ok(Procedure::Done(report))
     }))

@@ -88,15 +88,12 @@ fn grant_to(
         if let Some(until) = until {
             text.push_str(&format!(" until {}", moment(until)));
         }
-        for note in notes {
-            text.push_str(&format!("\n{note}"));
-        }
         let change = RoleChange {
             name: Some(&person.name),
             until: until.map(moment),
             ..RoleChange::new(person.principal, &roles, scope)
         };
-        sent.outcome(text).facts(change)
+        sent.outcome(text).notes(notes).facts(change)
     }))
 }
 

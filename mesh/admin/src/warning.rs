@@ -58,13 +58,25 @@ pub enum WarningKind {
     Destination,
     /// A decision can conflict with another one.
     Conflict,
+    /// A node or document could not be read, so the result may lack something.
+    Unread,
+    /// A source of backups is damaged or has gaps.
+    Damage,
+    /// An option or a change does less than the user may expect.
+    LimitedEffect,
+    /// An earlier reshare can take effect instead of this one.
+    EarlierReshare,
 }
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        use WarningKind::{Behind, Clock, Disagreement, Hidden};
+        use WarningKind::{Behind, Clock, Disagreement, Hidden, LimitedEffect, Unread};
         // These are common, and rarely need any action.
-        let label = if matches!(self.kind, Behind | Clock | Disagreement | Hidden) { "note" } else { "WARNING" };
+        let label = if matches!(self.kind, Behind | Clock | Disagreement | Hidden | LimitedEffect | Unread) {
+            "note"
+        } else {
+            "WARNING"
+        };
         write!(f, "{label}: {}", self.message)
     }
 }

@@ -40,8 +40,8 @@ pub(super) fn note_nodes_without_leases(env: &Env, held: &FetchedDocument, cards
         let place = format!("keymesh tenant place {} --tenant {}", shell_word(&card.name), shell_word(&tenant.name));
         let (name, zone) = (&card.name, &card.zone);
         if excluded.contains(&card.node) {
-            env.progress(printable(&format!(
-                "NOTE: {name} in {zone} will lease no keyrings, like the previous nodes there; to change that later: {place}"
+            env.warn(WarningKind::LimitedEffect, printable(&format!(
+                "{name} in {zone} will lease no keyrings, like the previous nodes there; to change that later: {place}"
             )));
         } else if tenant.nodes.values().any(|one| !one.lessee)
             && tenant.nodes.values().all(|one| one.provider != card.provider)

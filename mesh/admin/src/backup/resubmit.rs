@@ -317,8 +317,9 @@ fn repeat(
     if matches!(&steps[..], [Step::SignAt(time, Body::Halt(_))] if time.plus(ALONE) <= env.now())
         && changes.held.document.authority().all_admins().len() > 1
     {
-        env.progress(
-            "NOTE: your halt returns only as a record, because it is older than an hour. It stops nothing unless \
+        env.warn(
+            WarningKind::LimitedEffect,
+            "your halt returns only as a record, because it is older than an hour. It stops nothing unless \
              another admin had signed it, too",
         );
     }

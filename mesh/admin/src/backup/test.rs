@@ -26,6 +26,7 @@ use crate::session::holder_exchange::{
 };
 use crate::text::format::path_text;
 use crate::text::words::holder_names;
+use crate::warning::WarningKind;
 
 /// The place of a request in its test. Holders ignore it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -172,7 +173,7 @@ pub fn evaluate(env: &Env, first: &Path, files: &[PathBuf]) -> Result<HolderTest
     if report.passed {
         for file in files.iter().chain(requests.iter().map(|(path, _)| path)) {
             if let Err(error) = fs::remove_file(file) {
-                env.progress(format_args!("cannot delete {}: {error}", file.display()));
+                env.warn(WarningKind::File, format_args!("cannot delete {}: {error}", file.display()));
             }
         }
     }

@@ -163,7 +163,7 @@ pub fn cloud(env: &Env, cloud: Cloud) -> Result<TrustPlan, AdminError> {
         file.add(name, root, Some(format!("{source} (copies compared on {COMPARED})")))?;
     }
     let plan = partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, name, &file))?;
-    env.progress(format!("note: {}", cloud.limits));
+    env.warn(WarningKind::LimitedEffect, cloud.limits);
     Ok(plan)
 }
 

@@ -62,7 +62,7 @@ pub(super) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> 
     let draft = Draft::of(env, changes).warn(vec![found.describe("destroy"), loss.clone()]);
     Ok(draft.send(NodeSelection::All, move |_, sent| {
         let verb = if sent.is_effective() { "destroyed" } else { "proposed to destroy" };
-        sent.outcome(found.describe(verb)).line(loss).facts(found)
+        sent.outcome(found.describe(verb)).notes([loss]).facts(found)
     }))
 }
 

@@ -86,6 +86,19 @@ impl Revoked {
 
     /// Waits up to ten seconds until enough custodians have the revocation. Returns true if they do.
     pub fn wait_until_effective(&mut self, env: &Env) -> bool {
+        self.wait(env, CONFIRMATION)
+    }
+
+    /// Finds out whether the revocation is effective, with a wait that is short enough for scripts that revoke many machines.
+    #[doc(hidden)]
+    pub fn checked(mut self, env: &Env) -> Self {
+        if self.effect == Effect::NotAsked {
+            self.wait(env, 2 * POLL_INTERVAL);
+        }
+        self
+    }
+
+    fn wait(&mut self, env: &Env, within: Duration) -> bool {
         if matches!(self.effect, Effect::Effective(_)) {
             return true;
         }
@@ -94,7 +107,7 @@ impl Revoked {
                 part.revocations()?.iter().any(|one| one.statement == self.revocation && one.effective_since.is_some());
             Ok(is_effective.then(|| longest_lease(part.tenant())))
         };
-        let until = env.platform.instant() + CONFIRMATION;
+        let until = env.platform.instant() + within;
         let lease = loop {
             match partial_tenant::with(env, NodeSelection::All, lease_if_effective) {
                 Ok(None) if env.platform.instant() < until => env.platform.sleep(POLL_INTERVAL),

@@ -58,17 +58,15 @@ pub fn propose(env: &Env, nodes: &[String]) -> Result<Plan, AdminError> {
         let sent = changes.send_everything(env)?;
         let verb = if sent.is_effective() { "now" } else { "proposed:" };
         let names: Vec<String> = cards.iter().map(|card| card.name.clone()).collect();
-        let mut what = match names.len() {
+        let what = match names.len() {
             0 => format!("{verb} the mesh chooses who votes on its changes"),
             1 => format!("{verb} only {} votes on changes of the mesh", names[0]),
             _ => format!("{verb} {} vote on changes of the mesh", list_words(&names)),
         };
-        if (1..MIN_VOTERS_TO_SPARE_ONE).contains(&names.len()) {
-            what.push_str(
-                "\nWARNING: if one of fewer than three voters fails, the mesh cannot be changed until it is back",
-            );
-        }
-        Ok(sent.outcome(what).facts(NamedVoters { voters }))
+        let warning = (1..MIN_VOTERS_TO_SPARE_ONE)
+            .contains(&names.len())
+            .then_some("WARNING: if one of fewer than three voters fails, the mesh cannot be changed until it is back");
+        Ok(sent.outcome(what).notes(warning).facts(NamedVoters { voters }))
     }))
 }
 

@@ -23,6 +23,7 @@ use crate::text::Render;
 use crate::text::format::count;
 use crate::text::time::moment;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// One right of a person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -177,14 +178,14 @@ pub fn of_key(env: &Env, who: PrincipalId) -> Result<PersonList, AdminError> {
     Ok(PersonList::of(places, BTreeMap::from([(who, Vec::new())]), rights))
 }
 
-/// Returns the rights of all persons with this name, id or beginning of an id. If there are none, prints what could not be read and
+/// Returns the rights of all persons with this name, id or beginning of an id. If there are none, warns of what could not be read and
 /// returns `None`.
 pub fn of_named(env: &Env, text: &str) -> Result<Option<PersonList>, AdminError> {
     env.signer()?;
     let places = Places::read(env)?;
     let rights = find(&places, |name, id| is_called(text, name, id));
     if rights.is_empty() {
-        gaps(&places.gaps(), &places.hidden).for_each(|line| env.progress(line));
+        gaps(&places.gaps(), &places.hidden).for_each(|line| env.warn(WarningKind::Unread, line));
         return Ok(None);
     }
     Ok(Some(PersonList::of(places, BTreeMap::new(), rights)))

@@ -72,7 +72,7 @@ pub struct NoRefusal {
     /// Always 0.
     refusals: usize,
     /// Names the nodes whose logs are missing.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
 }
 

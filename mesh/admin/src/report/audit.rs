@@ -21,7 +21,7 @@ pub struct AuditReport {
     #[serde(flatten)]
     pub logs: LogsReport,
     /// Notes on the filter.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 

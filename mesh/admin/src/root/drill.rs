@@ -31,6 +31,7 @@ use crate::text::Render;
 use crate::text::format::{list_words, path_text};
 use crate::text::view::View;
 use crate::text::words::{holder_name, holder_names};
+use crate::warning::WarningKind;
 
 /// Time in which the custodians deal to holders who were just named.
 const DEALING_TIME: Millis = Millis::seconds(30);
@@ -130,7 +131,7 @@ pub fn evaluate(env: &Env, path: &Path, answers: &[PathBuf]) -> Result<Plan, Adm
 /// Deletes a file of the drill.
 fn remove(env: &Env, file: &Path) {
     if let Err(error) = fs::remove_file(file) {
-        env.progress(format!("cannot delete {}: {error}", file.display()));
+        env.warn(WarningKind::File, format!("cannot delete {}: {error}", file.display()));
     }
 }
 

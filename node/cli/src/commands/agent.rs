@@ -59,6 +59,8 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
             Ok(Output::summary(&agent::configure(env, &out, metadata.as_deref(), &keys)?))
         }
         Command::Replace { machine } => apply(env, keymesh_admin::machine::replace::agents(env, &machine)?),
-        Command::Revoke { agent, reason, consent } => consent.apply(env, revoke::agent(env, &agent, &reason)?),
+        Command::Revoke { agent, reason, consent } => {
+            consent.apply(env, revoke::agent(env, &agent, &reason)?.and_then(|env, revoked| Ok(revoked.checked(env))))
+        }
     }
 }

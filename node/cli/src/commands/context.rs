@@ -104,7 +104,12 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Set(set) => {
             let (advice, notes) = remember(env, set)?;
-            Ok(Output::summary(&ContextReport::of(env, [advice, notes].concat())))
+            let report = ContextReport::of(env, [advice, notes].concat());
+            let mut output = Output::summary(&report);
+            if !report.notes.is_empty() {
+                output.json["notes"] = report.notes.into();
+            }
+            Ok(output)
         }
         Command::Invite { out } => invitation::write(env, &out, None),
         Command::Show => Ok(Output::of(&ContextReport::of(env, Vec::new()), Detail::Summary)),

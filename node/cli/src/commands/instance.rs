@@ -81,9 +81,8 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     match command {
         Command::Add(add) => add::run(env, &add),
         Command::List(page) => Ok(Output::summary(&machine::list(env, &page.into())?)),
-        Command::Revoke { instance: Some(instance), reason, consent, .. } => {
-            consent.apply(env, revoke::instance(env, &instance, &reason)?)
-        }
+        Command::Revoke { instance: Some(instance), reason, consent, .. } => consent
+            .apply(env, revoke::instance(env, &instance, &reason)?.and_then(|env, revoked| Ok(revoked.checked(env)))),
         Command::Revoke { launched_by, reason, consent, .. } => {
             consent.apply(env, revoke::launched_by(env, &launched_by.unwrap_or_default(), &reason)?)
         }

@@ -175,6 +175,7 @@ fn everyday_jobs_keep_the_rules_of_the_commands_that_they_call() {
     a_backup_says_whether_it_was_checked(&fixture);
     a_reinstalled_machine_gets_its_disks_back(&fixture);
     each_command_needs_one_approval(&fixture);
+    holders_are_confirmed_before_their_fingerprints_appear(&fixture);
     a_machine_is_revoked_while_its_permit_waits(&fixture);
     a_returning_admin_revives_no_proposal_silently(&fixture);
 }
@@ -417,6 +418,11 @@ fn a_reinstalled_machine_gets_its_disks_back(fixture: &Fixture) {
     let agent = repeated["enrolled_agent"].as_str().expect("the enrolled agent");
     assert!(fixture.run(&new, 1, "join @mail.join")["error"].to_string().contains("--replace"));
     assert_eq!(fixture.run(&lea, 2, "machine add mail --replace --out @mail.join")["kind"], "usage", "a script");
+    fs::write(fixture.path("none.cedar"), "forbid (principal, action, resource);").expect("written");
+    fixture.admin(0, "policy set payments/vault --file @none.cedar");
+    let refused =
+        fixture.run(&lea, 1, &format!("machine add mail --replace={agent} --key payments/vault/db-1 --out @mail.join"));
+    assert!(refused["kind"] == "policy" && refused.to_string().contains("stays bound"), "{refused}");
     fixture.run(&old, 0, unlock);
 
     fixture.admin(0, "tenant set --endorsements 2");
@@ -447,6 +453,20 @@ fn each_command_needs_one_approval(fixture: &Fixture) {
     assert_eq!(waiting(), Some(0));
 }
 
+fn holders_are_confirmed_before_their_fingerprints_appear(fixture: &Fixture) {
+    let lea = fixture.colleague("lea").working_in(&fixture.0.net.dir);
+    let cards = ["hal", "ida"].map(|name| fixture.run(&lea, 0, &format!("holder new {name} --out @{name}.holder-key")));
+    let [hal, ida] = cards.each_ref().map(|card| card["fingerprint"].as_str().expect("a fingerprint"));
+    fixture.run(&lea, 0, "root holders @hal.holder @ida.holder --threshold 2");
+    let proposal = fixture.admin(0, "inbox")["proposals"][0].take();
+    let [id, name] = ["statement", "name"].map(|key| proposal[key].as_str().expect(key));
+    for (line, answers) in [(format!("endorse {id}"), "\n"), ("approve".to_owned(), "1\n\n")] {
+        let shown = fixture.typed(1, &line, answers);
+        assert!(shown.contains("gave you personally") && !shown.contains(hal), "{shown}");
+    }
+    fixture.typed(0, &format!("approve {id}"), &format!("{hal}\n{ida}\n{name}\nyes\n"));
+}
+
 fn a_machine_is_revoked_while_its_permit_waits(fixture: &Fixture) {
     let added = fixture.run(&fixture.colleague("lea"), 0, "machine add db-7 --key lab/keys/mail --out @db-7.join");
     assert_eq!(added["effective"], false);
@@ -475,8 +495,15 @@ fn scripts_get_the_warnings_of_the_text() {
     let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
     fixture.0.set_defaults().expect("a context");
     let founder = fixture.0.net.cli_as("founder");
+    let grant = format!("role grant ci={} proposer", fixture.path("people/founder.key"));
     let results = [
         (fixture.admin(0, "machine revoke join:db-9 --reason stolen"), "notes", "no instance with this id"),
+        (fixture.admin(0, &grant), "notes", "can propose nothing"),
+        (fixture.admin(0, "evidence trust --cloud aws"), "command_warnings", "limited-effect"),
+        (fixture.admin(0, "audit --instance join:db-7"), "notes", "no instance with the id"),
+        (fixture.admin(0, "context set --default-tenant acme --as @people/admin.key"), "notes", "this command only"),
+        (fixture.admin(0, "backup --out @first.backup"), "notes", "move it offline"),
+        (fixture.run(&founder, 0, "mesh voters n1 n2"), "notes", "fewer than three"),
         (fixture.admin(0, "root accept-provider aws"), "warnings", "with these shares"),
         (fixture.admin(0, "tenant displace n3"), "warnings", "share"),
         (fixture.run(&founder, 0, "node remove n3"), "notes", "vot"),
@@ -484,4 +511,5 @@ fn scripts_get_the_warnings_of_the_text() {
     let missing: Vec<_> =
         results.iter().filter(|(result, key, part)| !result[*key].to_string().contains(*part)).collect();
     assert!(missing.is_empty(), "{missing:?}");
+    assert!(results[0].0["effective"].is_boolean(), "{}", results[0].0);
 }

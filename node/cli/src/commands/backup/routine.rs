@@ -71,11 +71,11 @@ pub fn run(env: &Env, routine: &Routine) -> Result<Output, AdminError> {
             steps.add("verified", output);
         }
         None => {
-            steps.say(format!("NOT CHECKED, because no holder's key is here. With one: keymesh backup verify {file}"))
+            steps.note(format!("NOT CHECKED, because no holder's key is here. With one: keymesh backup verify {file}"))
         }
     }
     if let Some(key) = online {
-        steps.say(format!(
+        steps.note(format!(
             "WARNING: {} opens backups and would be lost with this computer; move it offline",
             key.display()
         ));

@@ -11,6 +11,7 @@ use keymesh_admin::backup::test::{begin, evaluate};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::BackupReport;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::text::format::printable;
 use keymesh_admin::text::view::{Detail, View};
 use keymesh_admin::warning::WarningKind;
 use keymesh_client::holder::HolderSecret;
@@ -55,8 +56,10 @@ fn restore_temporarily(env: &Env, test: &Test, examine: impl FnMut(&Item<'_>)) -
     fs::create_dir(&dir).map_err(|source| AdminError::file(&dir, "create", source))?;
     let restored = match merge.sources.as_slice() {
         [Source::File(file)] if merge.choices.without.is_empty() => restore(env, (file, &merge.secrets), &dir, examine),
-        _ => merge::write(env, &merge, &dir.join("merged.backup")).and_then(|merged| {
+        _ => merge::write(env, &merge, &dir.join("merged.backup")).and_then(|mut merged| {
+            let problems: Vec<String> = merged.failures.drain(..).chain(merged.warnings.drain(..)).collect();
             env.progress(merged.sources_text(&View { width: None, detail: Detail::Summary }));
+            problems.iter().for_each(|problem| env.warn(WarningKind::Damage, printable(problem)));
             let mut report = restore(env, (Path::new(&merged.backup.file), &merge.secrets), &dir, examine)?;
             (report.file, report.complete) =
                 ("the merged backup".to_owned(), report.complete && merged.backup.complete);

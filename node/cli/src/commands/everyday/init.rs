@@ -83,7 +83,7 @@ impl OwnKey {
         }
         let used = absolute(&path)?;
         if let Some(earlier) = saved.filter(|saved| **saved != used) {
-            steps.say(format!(
+            steps.note(format!(
                 "NOTE: commands no longer sign with {0}; to return to its rights: keymesh context set --key-file {0}",
                 earlier.display()
             ));
@@ -120,14 +120,14 @@ pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
     let founded = founded.map_err(|error| steps.before(error))?;
     steps.say(format!("mesh {} is {}", init.mesh, env.mesh()?));
     if people == 1 {
-        steps.say(
+        steps.note(
             "WARNING: you are its only operator. If your key is lost, no further changes are possible; once its nodes run, add \
              two more: keymesh invite NAME --role operator",
         );
     } else {
         steps.say(format!("It has {people} operators, and an admission needs {endorsements} of them."));
         if let Some(warning) = Admins::new(people, Role::Operator).warning() {
-            steps.say(warning);
+            steps.note(warning);
         }
     }
     steps.say(format!(

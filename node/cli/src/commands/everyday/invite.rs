@@ -179,7 +179,7 @@ fn save_context(
 ) -> Result<(), AdminError> {
     let (warnings, context) = context::join(env, invitation, key.to_owned(), tenant)?;
     steps.say(format!("Compare the mesh's id with the one that the inviter tells you: {mesh}"));
-    warnings.into_iter().for_each(|note| steps.say(note));
+    warnings.into_iter().for_each(|note| steps.note(note));
     steps.record("context", context);
     Ok(())
 }

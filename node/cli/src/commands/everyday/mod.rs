@@ -40,6 +40,15 @@ impl Steps {
         self.lines.push(line.into());
     }
 
+    /// Adds a line to the text, and to the list `notes` in the JSON.
+    pub fn note(&mut self, line: impl Into<String>) {
+        let line = line.into();
+        if let Value::Array(notes) = self.json.entry("notes").or_insert_with(|| Value::Array(Vec::new())) {
+            notes.push(line.as_str().into());
+        }
+        self.say(line);
+    }
+
     /// Adds the finished steps to the error of a later one, because they remain.
     pub fn before(&self, error: AdminError) -> AdminError {
         if self.lines.is_empty() { error } else { error.hint(format!("done so far:\n{}", self.lines.join("\n"))) }

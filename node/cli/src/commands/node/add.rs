@@ -17,6 +17,7 @@ use keymesh_admin::report::new_node::SERVICE_DIRECTORY;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::format::list_words;
 use keymesh_admin::text::view::Detail;
+use keymesh_admin::warning::WarningKind;
 use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
@@ -160,8 +161,8 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
             .hint("start that one with `keymesh run --config FILE`, or name another directory with --dir"));
         }
         if advertise.is_some() || also_advertise.is_some() || protect_with.is_some() || backups.is_given() {
-            env.progress(format_args!(
-                "NOTE: {} exists, so its advertised addresses, its backups and the protection of its key stay as they are",
+            env.warn(WarningKind::LimitedEffect, format_args!(
+                "{} exists, so its advertised addresses, its backups and the protection of its key stay as they are",
                 config.display()
             ));
         }
@@ -218,7 +219,7 @@ pub fn add(env: &mut Env, add: &Add) -> Result<Output, AdminError> {
     let is_admitted = admitted.sent.is_effective();
     steps.add("admission", planned_output(&admitted, &consequences));
     if !is_admitted && env.mesh_document().is_ok_and(|held| held.mesh().nodes.is_empty()) {
-        steps.say(invite_founders(env, mesh));
+        steps.note(invite_founders(env, mesh));
     }
     if env.context.tenant.is_none() && env.tenant_flag().is_none() {
         let when = if is_admitted { "To" } else { "Once the nodes are admitted," };

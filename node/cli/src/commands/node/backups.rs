@@ -98,7 +98,7 @@ impl BackupArgs {
         (section.destinations, section.folder) = (self.backup_destinations.clone(), dir.to_owned());
         for probed in probe::of_node(&section, Search::None)?.destinations {
             probed.problems.iter().for_each(|problem| env.warn(WarningKind::Destination, problem));
-            probed.note.iter().for_each(|note| env.progress(note));
+            probed.note.iter().for_each(|note| env.warn(WarningKind::LimitedEffect, note.trim_start_matches("NOTE: ")));
         }
         if env.warnings().iter().any(|warning| warning.kind == WarningKind::Destination) {
             let config = dir.join("node.toml");

@@ -239,5 +239,9 @@ pub fn run(env: &Env, protect: &Protect) -> Result<Output, AdminError> {
     let (node, protection) = node_key::inspect(path).map_err(failed)?;
     let has_recovery = node_key::has_recovery(path).map_err(failed)?;
     let report = KeyProtection::new(node, path, protection, has_recovery, new.is_some());
-    Ok(Output::of(&report, Detail::Summary))
+    let (mut output, notes) = (Output::of(&report, Detail::Summary), report.notes());
+    if !notes.is_empty() {
+        output.json["notes"] = notes.into();
+    }
+    Ok(output)
 }

@@ -54,6 +54,32 @@ impl KeyProtection {
         };
         Self { node, key: path_text(key), protection, passphrase_from, token, has_recovery, changed }
     }
+
+    /// Returns the risks of this protection.
+    pub fn notes(&self) -> Vec<String> {
+        let Self { protection, passphrase_from, has_recovery, changed, .. } = self;
+        let can_be_lost = match *protection {
+            _ if *has_recovery => None,
+            "credential" => Some(
+                "Only this machine and the passphrase in its credential open the key. Keep a copy of the passphrase",
+            ),
+            "pkcs11" => Some("Only the token opens the key. Keep a copy of the token's key"),
+            _ => None,
+        };
+        let mut lines = Vec::from_iter(can_be_lost.map(|what| {
+            format!(
+                "WARNING: {what} elsewhere, or add a recovery passphrase with `keymesh node protect --recovery-file`."
+            )
+        }));
+        if *changed && *passphrase_from == Some(SecretSource::Descriptor.to_string()) {
+            lines.push(
+                "WARNING: the node now asks for this secret at every start, so it cannot start as a service. For unattended starts, \
+                 repeat the command with --passphrase-file or --credential."
+                    .to_owned(),
+            );
+        }
+        lines
+    }
 }
 
 impl Render for NodeInvite {
@@ -75,7 +101,7 @@ impl Render for NodeInvite {
 
 impl Render for KeyProtection {
     fn text(&self, _: &View) -> String {
-        let Self { key, protection, passphrase_from, token, has_recovery, changed, .. } = self;
+        let Self { key, passphrase_from, token, has_recovery, changed, .. } = self;
         let mut lines = match (token, passphrase_from) {
             (Some(token), from) => vec![
                 format!("{key} is encrypted with the key {} in token {}", token.key, token.token),
@@ -86,29 +112,10 @@ impl Render for KeyProtection {
                 "{key} is not encrypted; to protect it with a passphrase, a TPM or an HSM, see `keymesh node protect --help`"
             )],
         };
-        let can_be_lost = match *protection {
-            _ if *has_recovery => {
-                lines.push("  a recovery passphrase opens it, too".to_owned());
-                None
-            }
-            "credential" => Some(
-                "Only this machine and the passphrase in its credential open the key. Keep a copy of the passphrase",
-            ),
-            "pkcs11" => Some("Only the token opens the key. Keep a copy of the token's key"),
-            _ => None,
-        };
-        lines.extend(can_be_lost.map(|what| {
-            format!(
-                "WARNING: {what} elsewhere, or add a recovery passphrase with `keymesh node protect --recovery-file`."
-            )
-        }));
-        if *changed && *passphrase_from == Some(SecretSource::Descriptor.to_string()) {
-            lines.push(
-                "WARNING: the node now asks for this secret at every start, so it cannot start as a service. For unattended starts, \
-                 repeat the command with --passphrase-file or --credential."
-                    .to_owned(),
-            );
+        if *has_recovery {
+            lines.push("  a recovery passphrase opens it, too".to_owned());
         }
+        lines.extend(self.notes());
         if *changed {
             lines.push(
                 "This applies from the next start of the node. Copies of the old file still open as before.".to_owned(),
