@@ -58,9 +58,14 @@ pub fn reshare(env: &mut Env, which: Selection, to: CommitteeText, lost: &[Strin
         true => Procedure::Done(None),
         false => replace_lost::prepare(env, |tenant, names| next(tenant, &which, names), lost, &to)?,
     };
+    let is_loss = !lost.is_empty();
     declaration.and_then(env, move |env, pending| match pending {
         Some(outcome) => Ok(Procedure::Done(outcome)),
-        None => Ok(move_shares(env, &which, &to)?.into()),
+        None => Procedure::from(move_shares(env, &which, &to)?).on_end(env, move |env, moved| match moved {
+            // The declaration also unblocks an earlier change, which custodians may complete before they see this one.
+            Err(error) if error.kind == ErrorKind::Overtaken && is_loss => Ok(move_shares(env, &which, &to)?.into()),
+            moved => moved.map(Procedure::Done),
+        }),
     })
 }
 

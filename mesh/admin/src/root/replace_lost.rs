@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef};
 use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
@@ -23,8 +23,10 @@ use crate::session::names::{self, principal_names};
 use crate::session::{equal_proposal, presence};
 use crate::tenant::placement::{placement, send_placements};
 use crate::text::format::{count, list_words};
+use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::upgrade;
+use crate::warning::WarningKind;
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -63,10 +65,33 @@ pub fn prepare(
     let gone = lost.iter().map(|text| names::placed_node(tenant, &names, text));
     let gone: BTreeSet<NodeId> = gone.collect::<Result<_, AdminError>>()?;
     // If the committee cannot be selected, the caller reports that after the declaration, as for a root that is not live yet.
-    if let Ok(EpochRef { root, committee, .. }) = committee(tenant, &names) {
+    let (sharing, mut rivals) = (committee(tenant, &names), Vec::new());
+    if let Ok(sharing @ EpochRef { root, committee, .. }) = sharing {
         ensure_enough_remain(&tenant.roots[&root].committees[usize::from(committee)].spec, &(&gone | &tenant.lost))?;
+        let wanted = to.resolve(tenant, &names).ok();
+        let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
+        rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
     }
-    declare(env, changes, &gone, &to.nodes, ANSWERS)
+    let declaration = declare(env, changes, &gone, &to.nodes, ANSWERS)?;
+    for rival in rivals.iter().map(short) {
+        env.warn(WarningKind::EarlierReshare, format_args!(
+            "admins agreed on the reshare {rival} earlier, and it can complete first once the loss is declared. With --wait, this \
+             command then requests the next epoch; otherwise check `keymesh root status`, and repeat it"
+        ));
+    }
+    Ok(declaration)
+}
+
+/// Returns the other reshares for this epoch that wait only for custodians.
+fn agreed_rivals(document: &Document, sharing: EpochRef, wanted: Option<&CommitteeSpec>) -> Vec<StatementId> {
+    let is_rival = |statement: &&CheckedStatement| match statement.body() {
+        Some(Body::ReshareRoot(other)) => other.sharing == sharing && Some(&other.spec) != wanted,
+        _ => false,
+    };
+    let is_agreed =
+        |id: &StatementId| matches!(status_of(document, id), StatementStatus::Agreed | StatementStatus::Effective);
+    let statements = document.graph().entries().iter().map(|entry| &entry.statement);
+    statements.filter(is_rival).map(CheckedStatement::id).filter(is_agreed).collect()
 }
 
 /// Returns an error if the custodians that are not `lost` have too few shares to deal new ones.

@@ -1,7 +1,11 @@
 //! Lost, stuck and replaced custodians.
 
 use std::fs;
+use std::sync::Arc;
 
+use keymesh_admin::root::change::{Selection, reshare};
+use keymesh_admin::session::env::{Env, Options, Unattended};
+use keymesh_admin::warning::WarningKind;
 use keymesh_agent::keyfile::{self, KeyKind};
 use keymesh_mesh::custody::slot::Slot;
 use keymesh_testnet::binaries::Binaries;
@@ -11,6 +15,7 @@ use keymesh_testnet::topology::Place;
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, EditOp};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::Millis;
 
 /// The node that replaces a lost custodian.
 const FOURTH: Place = Place { name: "n4", zone: "own/hall-1" };
@@ -133,4 +138,36 @@ fn many_parallel_statements_fence_no_custodian() {
     assert_eq!(status.value["fenced"], serde_json::json!([]), "{}", status.value);
     assert_eq!(status.value["roots"][0]["committees"][0]["epoch"], 3);
     net.wait_equal(&net.all(), TIMEOUT).expect("all hold the same");
+}
+
+#[test]
+fn a_reshare_after_a_loss_follows_the_earlier_one_that_it_unblocks() {
+    let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
+    mesh.set_defaults().expect("a context");
+    let run = |line: &[&str]| mesh.net.run_as_admin(&mesh.tenant, line).expect("it succeeds").value;
+    run(&["root", "reshare", "--to", "2 of n1 n2 n3, faults 1", "--wait=3m"]);
+    // After the next block, changes need all three custodians.
+    run(&["evidence", "trust", "--join-tokens"]);
+    mesh.net.kill(&[0]);
+    run(&["root", "reshare", "--to", "2 of n1 n2 n3"]);
+
+    let options = Options {
+        context: Some(mesh.net.dir.join("context.toml")),
+        timeout: Millis::seconds(60),
+        ..Options::default()
+    };
+    let env = &mut Env::open(options, Arc::new(Unattended)).expect("a context");
+    let which = Selection { root: None, committee: 1, wait: Some(Millis::seconds(180)) };
+    let steps = reshare(env, which, "2 of n2 n3".parse().expect("a committee"), &["n1".to_owned()]).expect("planned");
+    assert!(env.warnings().iter().any(|warning| warning.kind == WarningKind::EarlierReshare));
+    let committee = || run(&["root", "status"])["roots"][0]["committees"][0].take();
+    let moved = steps.finish(env, |_, step| {
+        if step.plan().consequences().changes.iter().any(|change| change.kind == "reshare-root") {
+            let look = || Ok(if committee()["epoch"] == 2 { Ok(()) } else { Err("another epoch".to_owned()) });
+            mesh.net.wait("the earlier reshare", TIMEOUT, look).expect("it takes the epoch");
+        }
+        Ok(())
+    });
+    assert_eq!(moved.expect("the next epoch").facts["epoch"], 3);
+    assert_eq!(committee()["members"], serde_json::json!(["n2", "n3"]));
 }
