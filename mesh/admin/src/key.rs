@@ -281,7 +281,10 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
     let is_about_key = |body: &Body| matches!(body, Body::SetKeyState(change) if change.key == id);
     let is_somewhere_missing =
         |held: &FetchedDocument| held.not_everywhere().any(|one| one.body().is_some_and(is_about_key));
-    let is_needed = state != KeyState::Destroyed && changes.held.fetched().is_some_and(is_somewhere_missing);
+    // A waiting proposal may take back the earlier restriction, but cannot name a new one.
+    let may_be_lifted = ["lift", "undo-deactivations"].iter().any(|kind| changes.held.has_pending(kind));
+    let is_needed =
+        state != KeyState::Destroyed && (may_be_lifted || changes.held.fetched().is_some_and(is_somewhere_missing));
     // A client's deletion deactivates a key, too. A person's statement keeps it out of `key destroy --deleted`.
     if now == state && !is_needed && !(is_of_client && state == KeyState::Deactivated) {
         let erased = changes.held.tenant().loaded_keys().get(&id).and_then(|key| key.erase_after);

@@ -79,7 +79,10 @@ impl Difference {
         let Assessment { mut warnings, effects, .. } = case.map(|case| case.assess(env.now())).unwrap_or_default();
         // The report has a line for each of these anyway.
         let is_listed = |id: &_| comparison.proposals.iter().any(|other| other.statement == *id);
-        warnings.retain(|warning| !matches!(warning, Warning::Rival { proposal, .. } if is_listed(proposal)));
+        warnings.retain(|warning| match warning {
+            Warning::Rival { proposal, .. } => !is_listed(proposal),
+            other => !matches!(other, Warning::FleetWithoutPolicy { .. }),
+        });
         if let Some((_, document)) = with_steps {
             let closed = ClosedChange::of_author(document, &signer, &names, env.now()).into_iter();
             closed

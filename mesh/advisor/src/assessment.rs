@@ -65,7 +65,8 @@ impl Case {
         let decisions = decisions_of(document, id);
         let mut case = Self::new(fates, &decisions, names);
         if !matches!(fate, Fate::Outdated(_)) {
-            case.of_history.splice(..0, history::of_proposal(fates, id, names).chain(history::of_need(fates, id)));
+            case.of_history
+                .splice(..0, history::of_later_decision(fates, id).into_iter().chain(history::of_need(fates, id)));
         }
         let has_effects = !document.steps_of(id).is_empty()
             || document.tenant().is_some_and(|tenant| decisions.iter().any(|body| can_lock_out(body, tenant)));
@@ -110,7 +111,7 @@ impl Case {
 }
 
 /// Returns true if a tenant's overview, with the key that a decision names, shows all that the decision does.
-pub(crate) fn follows_from_part(decision: &Body, tenant: &PartialState) -> bool {
+pub fn follows_from_part(decision: &Body, tenant: &PartialState) -> bool {
     let has_owner = |key| tenant.key(key).is_some_and(|key| key.owner.is_some());
     !can_lock_out(decision, tenant)
         && !matches!(decision, Body::SetKeyState(new) if new.state == KeyState::Destroyed && has_owner(&new.key))
@@ -124,7 +125,7 @@ pub fn needs_document(document: &Document) -> bool {
         // Approvers read the document for changes and fleets anyway.
         let is_routine = proposal.statement.body().is_some_and(crate::proposal::follows_from_overview);
         fates.fate(&proposal.id()).outdated().is_some()
-            || is_routine && history::of_proposal(&fates, &proposal.id(), &names).chain(warnings()).next().is_some()
+            || is_routine && (history::of_later_decision(&fates, &proposal.id()).is_some() || !warnings().is_empty())
     })
 }
 

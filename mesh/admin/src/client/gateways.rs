@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::fate::Fates;
 use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
 use keymesh_wire::entries::{InstanceEntry, InstanceQuery};
 use keymesh_wire::ids::{KeyringId, PrincipalId, StatementId};
@@ -184,7 +185,11 @@ pub(crate) fn remove_if_agreed<G: BaseState>(
     let (tenant, signer) = (changes.held.tenant(), changes.signer.principal());
     let is_agreed =
         changes.unsent().any(|one| one.id() == *registration && changes.held.status(one).missing_endorsements() == 0);
-    removals.retain(|removal| is_agreed && Right::to(tenant, removal).is_held(tenant, &signer));
+    // A waiting registration can need the role, too.
+    let is_needed = |removal: &Body| {
+        changes.held.whole_document().is_some_and(|document| !Fates::of(document).rivals(&[removal]).is_empty())
+    };
+    removals.retain(|removal| is_agreed && !is_needed(removal) && Right::to(tenant, removal).is_held(tenant, &signer));
     removals.iter().try_for_each(|removal| changes.add(env, removal).map(drop))
 }
 

@@ -14,6 +14,9 @@ use crate::session::partial_tenant::excerpts::{self, Undecided};
 use crate::text::ids::short;
 use crate::text::names::scope_path;
 
+/// The end of the hint of each error that lasts only until a policy has its block.
+pub(crate) const AFTER_THE_BLOCK: &str = "see `keymesh status`, and repeat this afterwards";
+
 /// Returns the policy of a scope with these lines. Conflicting policies are merged if only commands wrote them.
 ///
 /// # Errors
@@ -79,7 +82,7 @@ fn ensure_unrivalled(part: &PartialTenant, undecided: &Undecided, new: &NewPolic
     let (path, id) = (scope_path(part.tenant(), &new.scope), short(&proposal.pending.statement));
     if proposal.pending.persons.len() >= proposal.pending.required {
         let what = format!("another policy for {path} waits until enough nodes confirm it");
-        return Err(AdminError::new(ErrorKind::Policy, what).hint("see `keymesh status`, and repeat this afterwards"));
+        return Err(AdminError::new(ErrorKind::Policy, what).hint(AFTER_THE_BLOCK));
     }
     Err(AdminError::new(ErrorKind::Policy, format!("another policy for {path} waits for endorsements"))
         .hint(format!("one would replace the other, so approve or withdraw {id} first; see `keymesh inbox`")))

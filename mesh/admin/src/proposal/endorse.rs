@@ -95,7 +95,10 @@ fn endorse_in_documents(
             if let Some((proposal, outdated)) =
                 changes.held.find(target).zip(why_refused(&changes.held.document, target))
             {
-                refusals.insert(*target, refusal(proposal, outdated));
+                refusals.insert(
+                    *target,
+                    refusal(proposal, outdated, changes.held.document.tenant().map(|tenant| &tenant.name)),
+                );
                 continue;
             }
             ensure_endorsable(env, &changes.held.document, target)?;
@@ -220,8 +223,9 @@ fn why_refused(document: &Document, id: &StatementId) -> Option<Outdated> {
     }
 }
 
-/// Returns the error for an outdated proposal.
-pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated) -> AdminError {
+/// Returns the error for an outdated proposal. Its author may have another default tenant.
+pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated, tenant: Option<&String>) -> AdminError {
+    let option = tenant.map(|name| format!(" --tenant {name}")).unwrap_or_default();
     let (id, body) = (short(&proposal.id()), proposal.body());
     // Released scripts know this status for these.
     let is_usage = outdated == Outdated::Overtaken || body.is_some_and(restores_admin);
@@ -230,7 +234,7 @@ pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated) -> AdminE
         _ if matches!(outdated, Outdated::Fulfilled { .. }) => String::new(),
         body => format!(
             ", and repeats {} if that is still wanted",
-            body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}`"))
+            body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}{option}`"))
         ),
     };
     let error = if is_usage { AdminError::usage(what) } else { AdminError::new(ErrorKind::Overtaken, what) };

@@ -61,14 +61,14 @@ pub fn withdraw(env: &Env, text: &str) -> Result<Plan, AdminError> {
         let id = short(&proposal);
         let outcome = match effect {
             Effect::Withdrawn => sent.outcome(what),
-            Effect::Uncertain if is_change => ChangeOutcome::with_own_status(sent.report(), what).unreached().line(format!(
+            Effect::Uncertain if is_change => ChangeOutcome::with_own_status(sent.report(), what).unreached().notes([format!(
                 "WARNING: no block has this withdrawal yet, so {id} can still take effect. When the nodes are connected, repeat \
                  this command; it says whether the change took effect"
-            )),
-            Effect::Uncertain => ChangeOutcome::with_own_status(sent.report(), what).unreached().line(format!(
+            )]),
+            Effect::Uncertain => ChangeOutcome::with_own_status(sent.report(), what).unreached().notes([format!(
                 "WARNING: this may be too late. Enough admins had agreed to {id}, so the nodes may still confirm it. When they \
                  are connected, repeat this command; it says whether the proposal took effect"
-            )),
+            )]),
             Effect::TooLate => ChangeOutcome::with_own_status(sent.report(), format!("too late: {id} has taken effect")),
         };
         Ok(outcome.facts(Withdrawal { proposal, withdrawn, effect }).bad_if(effect == Effect::TooLate))

@@ -93,7 +93,9 @@ impl UnrecoverableRoot {
     pub fn warning(&self) -> String {
         let Self { tenant, root, cause } = self;
         let remedy = match cause {
-            Unrecoverable::NoHolders => "name some with `keymesh root holders`, then create a new backup",
+            Unrecoverable::NoHolders => {
+                &format!("name some with `keymesh root holders --tenant {tenant}`, then create a new backup")
+            }
             Unrecoverable::NotDealt => "start all custodians, then create a new backup",
         };
         format!(

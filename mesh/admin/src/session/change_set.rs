@@ -304,8 +304,9 @@ impl<G: BaseState> ChangeSet<G> {
                 others.deliver_to(env, door, mesh, &needed[&door.address], &blobs)
             });
         }
-        let is_new = self.changes.iter().any(|change| change.signed.is_some());
-        let confirmation = Confirmation::of(env, if is_new { self.storing_nodes() } else { BTreeSet::new() });
+        // A repetition signs nothing, but its proposal can still be lost.
+        let is_open = self.changes.iter().any(|change| change.equal.as_ref().is_none_or(|equal| !equal.is_done));
+        let confirmation = Confirmation::of(env, if is_open { self.storing_nodes() } else { BTreeSet::new() });
         let send = |door: &Door| send(door).ok();
         // The first node cannot delay the change, because the others get it before the wait. A node that lacked its parents
         // accepts it after the wait.

@@ -46,7 +46,7 @@ impl Waiting {
             proposals,
             agreed,
             erasures: Vec::new(),
-            needs_flag: env.context.tenant != Some(tenant.id()),
+            needs_flag: env.context.tenant != Some(tenant.id()) || env.tenant_flag().is_some(),
         };
         let withdrawn = mesh.map(|held| abandoned_restores::withdrawn(&held.document)).unwrap_or_default();
         let pending =

@@ -104,14 +104,12 @@ impl Review {
         let mut lines = warning_lines(&self.warnings).texts();
         lines.extend(self.effects.iter().flat_map(Effects::lines));
         let Obsolete { abandons, fulfilled } = &self.obsolete;
-        lines.extend(
-            abandons
-                .iter()
-                .map(|id| format!("the approvers of {} see that this file does not ask for that change", short(id))),
-        );
-        lines.extend(
-            fulfilled.iter().map(|id| format!("your proposal {} ends, because a change has done the same", short(id))),
-        );
+        lines.extend(abandons.iter().map(|id| {
+            format!("applying the file tells the approvers of {} that it does not ask for that change", short(id))
+        }));
+        lines.extend(fulfilled.iter().map(|id| {
+            format!("applying the file withdraws your proposal {}, because a change has done the same", short(id))
+        }));
         if self.effects_hidden {
             lines.push(
                 "your roles do not show which machines lose or gain keys; that needs the role auditor".to_owned(),

@@ -18,6 +18,7 @@ use crate::plan::Plan;
 use crate::report::outcome::SentReport;
 use crate::session::crossed_proposals;
 use crate::session::env::Env;
+use crate::warning::WarningKind;
 
 /// Decides whether a plan may be applied.
 pub(super) type Agree<'a> = &'a mut dyn FnMut(&mut Plan<SentReport>) -> Result<(), AdminError>;
@@ -83,8 +84,10 @@ impl<'a> Run<'a> {
         }
         // An endorsement is safe after a failed step, too, because the signer has proposed the same already.
         if let Err(error) = crossed_proposals::settle(self.env, entries.iter_mut().flat_map(Entry::statements)) {
-            self.env
-                .progress(format_args!("note: cannot combine the proposals with equal ones of other admins: {error}"));
+            self.env.warn(
+                WarningKind::Conflict,
+                format_args!("cannot combine the proposals with equal ones of other admins: {error}"),
+            );
         }
         let entries: Vec<Entry> = entries.into_iter().map(Entry::updated).collect();
         self.has_failed |= entries.iter().any(|entry| entry.state() == State::Failed);

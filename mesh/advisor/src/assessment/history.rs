@@ -1,7 +1,7 @@
 //! The warnings that follow from other statements of the document.
 
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, Issuer, KeyState, NewFleet, Person};
+use keymesh_wire::body::{Body, Issuer, KeyState, NewFleet, Person, Scope};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 
@@ -10,7 +10,7 @@ use crate::fleets::{Obstacle, root_kind};
 use crate::names::Names;
 use crate::paths::key_path;
 use crate::proposal::fate::Fates;
-use crate::proposal::list::Proposal;
+use crate::proposal::list::{Proposal, as_steps};
 use crate::proposal::summary::{describe, in_words};
 
 /// The number of statements after a destruction in which its declaration is searched. One command signs both.
@@ -26,20 +26,22 @@ pub(super) fn of_decisions(fates: &Fates<'_>, decisions: &[&Body], names: &Names
     let others = decisions.iter().flat_map(|decision| match (decision, document.tenant()) {
         (Body::AddAdmin(Person { principal, name }), _) => revived_signatures(document, principal, name, names),
         (Body::LiftSuspension(who), _) => revived_signatures(document, who, &names.name(who), names),
-        (Body::SetFleet(new), Some(tenant)) => of_fleet(document, tenant, new),
+        (Body::SetFleet(new), Some(tenant)) => of_fleet(document, tenant, new, decisions),
         _ => Vec::new(),
     });
-    rivals.chain(others).collect()
+    let steps = Vec::from_iter(decisions.iter().flat_map(|body| as_steps((*body).clone())));
+    let equal = Proposal::all(document).find(|one| one.support.is_change() && one.decisions().into_iter().eq(&steps));
+    let by = equal.map(|change| change.abandoned_by()).unwrap_or_default();
+    let abandoned = (!by.is_empty()).then(|| Warning::Abandoned { by: names.sorted(&by) });
+    abandoned.into_iter().chain(rivals).chain(others).collect()
 }
 
-/// Returns the warnings about what has happened since a proposal was signed.
-pub(super) fn of_proposal(fates: &Fates<'_>, id: &StatementId, names: &Names) -> impl Iterator<Item = Warning> + use<> {
+/// Warns if a proposal does not build on a decision in effect that it relies on.
+pub(super) fn of_later_decision(fates: &Fates<'_>, id: &StatementId) -> Option<Warning> {
     let document = fates.document;
-    let by = Proposal::find(document, id).map(|proposal| proposal.abandoned_by()).unwrap_or_default();
-    let abandoned = (!by.is_empty()).then(|| Warning::Abandoned { by: names.sorted(&by) });
     let body = document.graph().get(id).and_then(CheckedStatement::body);
     let later = fates.later_decisions(id).into_iter().find(|other| other.body() != body);
-    let predates = later.map(|later| Warning::Predates {
+    later.map(|later| Warning::Predates {
         decision: document.change_with(&later.id()).unwrap_or(later.id()),
         harm: match body {
             Some(Body::SetFleet(_)) => Harm::ClosesFleet,
@@ -47,8 +49,7 @@ pub(super) fn of_proposal(fates: &Fates<'_>, id: &StatementId, names: &Names) ->
             Some(Body::SetKeyState(new)) if new.state == KeyState::Destroyed => Harm::OnlySuspends,
             _ => Harm::NoEffect,
         },
-    });
-    abandoned.into_iter().chain(predates)
+    })
 }
 
 /// Warns if a node has reported that the key of a destruction for lack of use is wanted.
@@ -63,7 +64,7 @@ pub(super) fn of_need(fates: &Fates<'_>, id: &StatementId) -> Option<Warning> {
     let mut next = (index..graph.len()).take(MAX_DISTANCE).map(|index| &graph.entries()[index].statement);
     let key = tenant.keys.get(&change.key).filter(|key| key.owner.is_some())?;
     let is_wanted = !key.unopposed_destructions().contains(id) && next.any(declares) && fates.builds_on_all(id);
-    is_wanted.then(|| Warning::KeyInUseAgain { key: key_path(tenant, &change.key) })
+    is_wanted.then(|| Warning::KeyInUseAgain { key: key_path(tenant, &change.key), tenant: tenant.name.clone() })
 }
 
 /// Names the unfinished proposals that a returning admin had signed. The admin's own proposals become pending again, too.
@@ -90,7 +91,7 @@ fn revived_signatures(document: &Document, who: &PrincipalId, name: &str, names:
 }
 
 /// Returns the obstacles of a fleet that no waiting proposal removes.
-fn of_fleet(document: &Document, tenant: &TenantState, new: &NewFleet) -> Vec<Warning> {
+fn of_fleet(document: &Document, tenant: &TenantState, new: &NewFleet, decisions: &[&Body]) -> Vec<Warning> {
     let is_removed = |obstacle: &Obstacle| {
         Proposal::all_decisions(document).any(|(_, decision)| match (obstacle, decision) {
             (Obstacle::NoIssuer { issuer }, Body::TrustEvidence(root)) => {
@@ -103,5 +104,10 @@ fn of_fleet(document: &Document, tenant: &TenantState, new: &NewFleet) -> Vec<Wa
         })
     };
     let lasting = Obstacle::of_definition(tenant, new).into_iter().filter(|obstacle| !is_removed(obstacle));
-    lasting.map(|obstacle| Warning::FleetClosed { fleet: new.name.clone(), obstacle }).collect()
+    let covers = |scope: &Scope| tenant.covers(scope, &Scope::Keyring(new.keyring));
+    let mut proposed = decisions.iter().copied().chain(Proposal::all_decisions(document).map(|(_, decision)| decision));
+    let has_policy = tenant.policies.keys().any(covers)
+        || proposed.any(|body| matches!(body, Body::SetPolicy(new) if covers(&new.scope)));
+    let closed = lasting.map(|obstacle| Warning::FleetClosed { fleet: new.name.clone(), obstacle });
+    closed.chain((!has_policy).then(|| Warning::FleetWithoutPolicy { fleet: new.name.clone() })).collect()
 }

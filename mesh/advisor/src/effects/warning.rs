@@ -97,6 +97,9 @@ pub enum Warning {
         client: String,
         gateways: Vec<PrincipalId>,
     },
+    FleetWithoutPolicy {
+        fleet: String,
+    },
     /// A quota is 0.
     NoNewKeys {
         scope: String,
@@ -122,6 +125,7 @@ pub enum Warning {
     },
     /// A machine has asked for a key since it was declared unused.
     KeyInUseAgain {
+        tenant: String,
         key: String,
     },
     PreviousOwnerKeepsKey {

@@ -126,7 +126,14 @@ impl fmt::Display for Warning {
             }
             Self::GatewaysEnd { client, gateways } => {
                 let gateways: Vec<String> = gateways.iter().map(|agent| format!("gateway {}", short(agent))).collect();
-                write!(f, "{} would no longer serve client {client}", list_words(&gateways))
+                write!(
+                    f,
+                    "{} would no longer serve client {client}, and would lose any role that only it needs",
+                    list_words(&gateways)
+                )
+            }
+            Self::FleetWithoutPolicy { fleet } => {
+                write!(f, "no policy covers the keyring of fleet {fleet}, so its machines get no keys")
             }
             Self::NoNewKeys { scope } => {
                 write!(f, "with a quota of 0, no one can create a key in {scope}, not even for a new disk")
@@ -147,9 +154,10 @@ impl fmt::Display for Warning {
             Self::OwnerIsActive { key, owner } => {
                 write!(f, "{owner} owns {key}, and has neither ended nor been revoked")
             }
-            Self::KeyInUseAgain { key } => write!(
+            Self::KeyInUseAgain { key, tenant } => write!(
                 f,
-                "{key} is in use again, so this suspends it instead of erasing it. To keep it active: keymesh key destroy {key} --cancel"
+                "{key} is in use again, so this suspends it instead of erasing it. To keep it active: keymesh key destroy \
+                 {key} --cancel --tenant {tenant}"
             ),
             Self::PreviousOwnerKeepsKey { key, instance } => write!(
                 f,

@@ -82,7 +82,8 @@ pub enum Closed {
     },
     Expired,
     AuthorLostRight,
-    /// The reason is not known. Restores and transfers of keys close changes, too.
+    Restored,
+    /// The reason is not known. The transfer of a key closes changes, too.
     Other,
 }
 
@@ -246,6 +247,12 @@ impl<'d> Fates<'d> {
             Closed::Withdrawn
         } else if let Some(by) = steps.iter().flat_map(|step| self.with_same_target(*step)).find(came_first) {
             Closed::Changed { by: self.name(by), kind: self.kind(by) }
+        } else if !steps.is_empty()
+            && self
+                .writers_of(vec![Object::Restore])
+                .any(|one| authority.is_effective(one) && !self.precedes(one, index))
+        {
+            Closed::Restored
         } else if self.has_expired(index) {
             Closed::Expired
         } else if !may_propose {

@@ -196,6 +196,10 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
     }
     match command {
         Command::Create(Create { name, admins, endorsements, nodes, zones, lessees, own, allow_same_name }) => {
+            // The first tenant becomes the default.
+            if env.context.tenant.is_some() {
+                super::advise_for(env, Some(&name));
+            }
             let new = NewTenant { name, admins, endorsements, nodes, zones, lessees, own, allow_same_name };
             let procedure = tenant::create(env, new)?;
             Consent::GIVEN.follow(env, procedure)

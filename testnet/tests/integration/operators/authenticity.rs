@@ -133,7 +133,11 @@ fn clients_count_the_same_admins_as_the_nodes() {
     expect_admins(2);
     // Clients would remember a removal permanently, so they see it only when it is final.
     mesh.net.kill(&[1, 2]);
-    change(&["admin", "bob"], "remove", "bob");
+    for _ in 0..2 {
+        let proposed = json(&in_tenant(&mesh, "admin"), &["admin", "remove", "bob"]);
+        assert!(proposed["unconfirmed"].is_object(), "{proposed}");
+    }
+    change(&["bob"], "remove", "bob");
     let (counted, shown) = count_admins(&mesh);
     assert_eq!((counted.admins().admins.len(), shown.admins.len()), (2, 1));
 
@@ -141,6 +145,11 @@ fn clients_count_the_same_admins_as_the_nodes() {
     let create = ["tenant", "create", "beta", "--admin", &admin, "--endorsements", "1", "--nodes", "n1", "n2", "n3"];
     let created = json(&person(&mesh.net, "admin"), &create);
     assert_eq!(created["unconfirmed"], json!({"acknowledged": 1, "needed": 2}), "{created}");
+
+    // The command refuses while n1 still has its connection to n3.
+    let declare = || mesh.net.cli_as("founder").json(["mesh", "lost", "n3"]).map_err(|error| error.to_string());
+    mesh.net.wait("the loss", TIMEOUT, || Ok(declare().map(drop))).expect("declared");
+    assert_eq!(declare().expect("repeated").value["plan"]["changes"], json!([]));
 }
 
 #[test]

@@ -54,6 +54,7 @@ fn machines_get_the_keys_that_they_own() {
     a_ticket_names_the_keyring_for_own_keys(&fixture);
     two_machines_need_one_round_of_approvals(&fixture);
     admins_learn_what_a_policy_bypasses_removes_and_overrides(&fixture);
+    a_suspension_beats_a_waiting_resumption(&fixture);
 }
 
 fn the_first_machines_are_added_at_once(fixture: &Fixture) {
@@ -203,4 +204,20 @@ fn admins_learn_what_a_policy_bypasses_removes_and_overrides(fixture: &Fixture) 
     assert!(endorse(&later)["details"]["effects"].is_object(), "the approver sees who loses keys");
     fixture.run(&fixture.colleague("bob"), 1, &format!("endorse {}", overridden.as_str().expect("an id")));
     assert_eq!(warns, [true, true], "{exception}\n{earlier}");
+    let destruction = fixture.admin(0, "key destroy lab/later/a");
+    assert!(
+        destruction["command_warnings"].to_string().contains("neither ended"),
+        "the author is warned, too: {destruction}"
+    );
+}
+
+fn a_suspension_beats_a_waiting_resumption(fixture: &Fixture) {
+    let [_, lift, _] =
+        ["suspend", "resume", "suspend"].map(|verb| fixture.admin(0, &format!("key {verb} lab/later/b")));
+    fixture.run(
+        &fixture.colleague("bob"),
+        0,
+        &format!("endorse {}", lift["statements"][0]["statement"].as_str().expect("an id")),
+    );
+    fixture.get(1, "b", "lab/later/b");
 }

@@ -9,11 +9,11 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{KeyState, NewPolicy, Owner, OwnerChange, Scope};
 use keymesh_wire::ids::KeyId;
 
-use super::retry::AFTER_THE_BLOCK;
 use super::rights::Needs;
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::permits::{self, FOR_OWNERS, Permit};
 use crate::policy::evaluation_context::EvaluationContext;
+use crate::policy::extend::AFTER_THE_BLOCK;
 use crate::policy::prospect::{Candidate, Prospect};
 use crate::policy::{extend, owners};
 use crate::session::change_set::BaseState;

@@ -5,13 +5,11 @@ use std::time::Duration;
 use keymesh_wire::error::Code;
 
 use crate::error::{AdminError, ErrorKind};
+use crate::policy::extend::AFTER_THE_BLOCK;
 use crate::session::env::{Env, PROBE_PAUSE};
 
 /// Maximum number of attempts of one step.
 const ATTEMPTS: u32 = 8;
-
-/// The end of the hint of each error that lasts only until a policy has its block.
-pub const AFTER_THE_BLOCK: &str = "see `keymesh status`, and repeat this afterwards";
 
 /// Runs a step until it succeeds or fails for a lasting reason.
 pub fn repeated<T>(env: &Env, mut step: impl FnMut() -> Result<T, AdminError>) -> Result<T, AdminError> {

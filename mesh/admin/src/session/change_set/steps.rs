@@ -1,6 +1,5 @@
 //! Signs a [`Change`] as a chain of steps with a proposal, and follows up on it.
 
-use keymesh_advisor::effects::Warning;
 use keymesh_advisor::proposal::fate::Fate;
 use keymesh_advisor::proposal::list::{Proposal, abandonment};
 use keymesh_wire::body::{Body, ChangeProposal, Scope, Step};
@@ -62,12 +61,9 @@ impl<G: BaseState> ChangeSet<G> {
         let single = || equal_proposal::waiting(self.held.whole_document()?, change);
         let mut equal = self.equal_change(env, change).or_else(single);
         let open = equal.as_ref().and_then(|equal| Proposal::find(self.held.whole_document()?, &equal.statement.id()));
-        let (own, others): (Vec<_>, Vec<_>) = open.iter().flat_map(Proposal::abandoned_by).partition(|by| *by == who);
-        if !others.is_empty() {
-            self.warn(env, vec![Warning::Abandoned { by: principal_names(env, self.held.tenant()).sorted(&others) }]);
-        }
+        let has_mark = open.is_some_and(|open| open.abandoned_by().contains(&who));
         // Only a signature ends the signer's mark, and a proposer cannot endorse.
-        equal.take_if(|_| !own.is_empty() && !self.held.tenant().is_admin(&who));
+        equal.take_if(|_| has_mark && !self.held.tenant().is_admin(&who));
         let item = match equal {
             Some(equal) => {
                 // Signatures under equal changes add up, so a new one could complete the outdated one.
@@ -75,7 +71,7 @@ impl<G: BaseState> ChangeSet<G> {
                 if let Some(outdated) =
                     self.held.whole_document().and_then(|document| Fate::of(document, &id).outdated())
                 {
-                    return Err(crate::proposal::refusal(&equal.statement, outdated));
+                    return Err(crate::proposal::refusal(&equal.statement, outdated, Some(self.held.tenant().name())));
                 }
                 let endorses = self.held.tenant().is_admin(&who) && !equal.persons.contains(&who);
                 let endorsement = Body::Endorse(equal.statement.id());

@@ -50,6 +50,7 @@ pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
         (Body::LendKey(_), _, Some(_)) => is_latest(),
         (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
         (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
+        (Body::DeclareLost(_), Some(_), _) => true,
         // The state lists the nodes only after a block, which takes longer if one of them should lead it.
         (Body::DeclareLost(nodes), _, Some(tenant)) => {
             let index = document.graph().index(&statement.id());

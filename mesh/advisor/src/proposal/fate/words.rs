@@ -38,6 +38,7 @@ impl fmt::Display for Closed {
             }
             Self::Expired => f.write_str(EXPIRED),
             Self::AuthorLostRight => f.write_str("has closed, because its author lost the right to it"),
+            Self::Restored => f.write_str("has closed, because the tenant was restored from a backup"),
             Self::Other => f.write_str("has closed without taking effect"),
         }
     }

@@ -201,6 +201,7 @@ fn approvers_see_that_a_later_file_has_abandoned_a_change() {
     }
     let id = scene.admin("pending")["pending"][0]["statement"].clone();
     scene.typed("bob", &format!("endorse {}", text(&id)), "n\n", 1, "may have been reverted");
+    scene.typed("bob", "apply new.toml", "n\n", 1, "may have been reverted");
     scene.applied("bob", "new.toml", 0);
 
     // A file agrees to an equal single proposal, and ends those that it has carried out.
