@@ -66,6 +66,8 @@ pub enum WarningKind {
     LimitedEffect,
     /// An earlier reshare can take effect instead of this one.
     EarlierReshare,
+    /// One more lost key would prevent all changes of admins or operators.
+    Lockout,
 }
 
 impl fmt::Display for Warning {

@@ -30,6 +30,7 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::places::{Place, Places};
 use crate::text::names::Names;
+use crate::warning::WarningKind;
 
 /// Shows what revoking a person would do, and signs nothing.
 pub fn preview(env: &Env, who: &str) -> Result<RevokedPerson, AdminError> {
@@ -194,6 +195,7 @@ impl OpenPlace {
         let Some(who) = subject.principal else { return found };
         let (document, names) = (found.place.document(), &found.place.names);
         found.ending = Ending::plan(document, who, signer, names);
+        found.ending.remaining.iter().for_each(|warning| env.warn(WarningKind::Lockout, warning));
         if let Some(tenant) = document.tenant() {
             found.machines = launched(document, tenant, &who);
             // A machine that keeps its access gets every new version, too, so its keys would never be done.
@@ -223,7 +225,7 @@ impl OpenPlace {
 
     /// Returns what the command would do here.
     fn foreseen(&self) -> PlaceOutcome {
-        let Ending { steps, blocked, warnings } = &self.ending;
+        let Ending { steps, blocked, warnings, .. } = &self.ending;
         let planned = steps.iter().map(|(_, what)| what.clone()).chain(warnings.iter().cloned()).collect();
         let keys_later = self.known.iter().filter(|known| known.needs_rotation(false)).count();
         PlaceOutcome { planned, blocked: blocked.clone(), keys_later, ..PlaceOutcome::of(&self.place) }

@@ -26,9 +26,10 @@ use crate::evidence::published::Cloud;
 use crate::fleet::test_fleet::{TestFleet, day, issuer, member};
 use crate::machine::permits::{FOR_OWNERS, for_one_owner};
 use crate::session::change_set::ChangeSet;
-use crate::session::connect::FetchedDocument;
+use crate::session::connect::{FetchedDocument, FetchedTenant};
 use crate::session::context::Context;
 use crate::session::env::{Env, Options};
+use crate::session::partial_tenant::PartialTenant;
 use crate::session::places::Place;
 use crate::testing::document::TestDocument;
 use crate::text::names::Names;
@@ -370,6 +371,20 @@ fn a_newer_client_outdates_the_removal_of_its_gateways_role() {
     );
     scene.endorse(newer);
     assert!(Fate::of(&scene.document, &removal).outdated().is_some());
+}
+
+#[test]
+fn commands_see_waiting_steps_until_these_are_outdated() {
+    let mut scene = Scene::new();
+    let is_proposed = |scene: &Scene| {
+        let held = FetchedDocument::unread(scene.document.clone());
+        crate::fleet::is_proposed(&mut PartialTenant::of_document(FetchedTenant { held, doors: Vec::new() }), "web")
+            .expect("a document")
+    };
+    scene.change("cem", vec![Body::SetFleet(NewFleet { hourly: 9, ..scene.web.clone() })]);
+    assert!(is_proposed(&scene));
+    scene.sign("bob", &Body::DistrustEvidence(issuer("sts").fingerprint()));
+    assert!(!is_proposed(&scene));
 }
 
 #[test]

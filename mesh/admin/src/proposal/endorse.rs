@@ -43,8 +43,8 @@ use crate::{disk, impact};
 /// A proposal to endorse, with the details that were shown.
 type Endorsed = (StatementId, Map<String, Value>);
 
-/// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses those whose
-/// authors could not make them any more, except those of the person `by`. Leaves out outdated ones, and fails if all are.
+/// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses a proposal if its
+/// author has lost the right to it, unless `by` names that author. Leaves out outdated proposals, and fails if no other remains.
 pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<EndorsementReport>, AdminError> {
     endorse_in_documents(env, texts, by, &[])
 }

@@ -34,7 +34,7 @@ impl Role {
     pub(crate) fn warning_of_two(self, start: &str) -> String {
         let (noun, add) = (self.noun(), self.add());
         format!(
-            "WARNING: {start} only two {noun}s, and adding or removing one needs both keys. If one key is lost or one {noun} \
+            "{start} only two {noun}s, and adding or removing one needs both keys. If one key is lost or one {noun} \
              refuses, this can no longer be changed; have at least three: {add}"
         )
     }
@@ -101,7 +101,7 @@ impl Admins {
                 "WARNING: there is only one {noun}. If this key is lost, no further changes are possible; have at \
                  least three: {add}"
             )),
-            2 => Some(self.role.warning_of_two("there are")),
+            2 => Some(self.role.warning_of_two("WARNING: there are")),
             _ if self.depends_on_each() => Some(format!(
                 "WARNING: adding or removing an {noun} needs all {needed} {noun}s who can act. If one more key is \
                  lost, this can no longer be changed"

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use keymesh_advisor::root_options;
 use keymesh_mesh::state::tenant::{Root, RootCommittee, Weakening};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
@@ -89,9 +90,10 @@ fn move_shares(env: &Env, which: &Selection, to: &CommitteeText) -> Result<Plan,
     let span = which.wait;
     if committee.spec == spec && !is_moving {
         let current = EpochRef { epoch: committee.epoch, ..sharing };
+        let options = root_options::of(tenant, root, sharing.committee.into());
         return Ok(Draft::with(()).then(move |env, ()| {
             wait(env, span, current, None)?;
-            Ok(unchanged(current, &phrase, &warnings))
+            Ok(unchanged(current, &phrase, &options, &warnings))
         }));
     }
     let plan = propose(env, changes, Reshare { sharing, spec: spec.clone(), recovery: None })?;
@@ -149,14 +151,14 @@ pub(super) fn weakening(document: &Document, root: &Root, committee: u8, new: &C
 
 /// Returns the outcome of `keymesh root reshare` to the present custodians, for example because other admins ran the same
 /// command.
-fn unchanged(current: EpochRef, custodians: &str, warnings: &[String]) -> ChangeOutcome {
+fn unchanged(current: EpochRef, custodians: &str, options: &str, warnings: &[String]) -> ChangeOutcome {
     let EpochRef { root, epoch, .. } = current;
     let what = format!("nothing to do: since epoch {epoch}, the shares of root {root} are with {custodians}");
     let facts = json!({"change": null, "sharing": current, "to": custodians});
     ChangeOutcome::new(SentReport::default(), what)
         .facts(facts)
         .warnings(warnings)
-        .line("To give them new shares, run: keymesh root refresh")
+        .line(format!("To give them new shares, run: keymesh root refresh{options}"))
 }
 
 /// Returns the outcome of `keymesh root refresh`, or of `keymesh root reshare` to `new` custodians with these warnings.
@@ -315,6 +317,6 @@ mod tests {
         let reshared = sent("reshare-root", StatementStatus::Waits { have: 1, required: 2 });
         let new = Some(("2 of 3 at aws, azure and gcp", &warnings[..]));
         assert_matches("root-reshare", &outcome(reshared, change, sharing, new, None));
-        assert_matches("root-reshare-unchanged", &unchanged(sharing, "2 of 3 at aws, azure and gcp", &warnings));
+        assert_matches("root-reshare-unchanged", &unchanged(sharing, "2 of 3 at aws, azure and gcp", "", &warnings));
     }
 }

@@ -23,7 +23,7 @@ struct Origin {
     time: WallTime,
 }
 
-/// Notes the file of a change. If that fails, the next file withdraws the change, and says so.
+/// Notes the file of a change. If that fails, the next file withdraws the change, and reports that.
 pub(super) fn note(env: &Env, change: StatementId, file: &Path) {
     let (Ok(context), Ok(resolved), time) = (env.context_path(), file.canonicalize(), env.now()) else { return };
     let mut origins = all(env);

@@ -41,6 +41,9 @@ const RESOLUTION: Millis = Millis::seconds(10);
 const UNKNOWN: &str = "some machines have approvals for a limited number of openings. Audit logs of nodes are missing, so instances whose \
                        approvals may be used up are not listed";
 
+const OMITTED: &str =
+    "former members of fleets can renew and get keys, but are too many to list; name fewer keys to see them";
+
 /// The instances that could open volumes now, and those that could before.
 #[derive(Debug, Serialize)]
 pub struct AccessEntries {
@@ -222,9 +225,14 @@ impl Search<'_> {
     }
 
     /// Adds the machines that would have got a key at any time in a period.
-    fn evaluate_period(&mut self, document: &Document, since: WallTime, until: WallTime) -> Result<(), AdminError> {
+    fn evaluate_period(
+        &mut self,
+        document: &Document,
+        members: &BTreeSet<&str>,
+        since: WallTime,
+        until: WallTime,
+    ) -> Result<(), AdminError> {
         let Some(mut history) = History::of(document) else { return Ok(()) };
-        let members = all_members(document);
         let (mut time, mut before) = (since, None::<Arc<TenantView>>);
         loop {
             history.advance_to(time);
@@ -262,21 +270,35 @@ fn all_members(document: &Document) -> BTreeSet<&str> {
     members.collect()
 }
 
+/// Evaluates the present machines, and the former ones among these `members` of fleets.
+fn search<'k>(
+    sources: &Sources,
+    keys: &'k [KeyId],
+    members: &BTreeSet<&str>,
+    logs: &ApprovalLogs,
+) -> Result<Search<'k>, AdminError> {
+    let (mut search, document) =
+        (Search { keys, found: BTreeMap::new(), decisions: 0, has_gaps: false }, &sources.held.document);
+    if let Some(until) = sources.until {
+        return search.evaluate_period(document, members, sources.since, until).map(|()| search);
+    }
+    let Some(view) = TenantView::build(document.state(), None, Ciphertexts::default(), &mut BTreeMap::new()) else {
+        unreachable!("fetched as a tenant's document and checked to be one")
+    };
+    let machines = Machines::with_renewals(&Arc::new(view), members.iter().copied(), sources.now);
+    search.evaluate(&machines, machines.view.agents.keys(), logs).map(|()| search)
+}
+
 pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) -> Result<Report, AdminError> {
     let tenant = sources.held.tenant();
     let keys = keys.unwrap_or_else(|| tenant.keys.keys().copied().collect());
-    let mut search = Search { keys: &keys, found: BTreeMap::new(), decisions: 0, has_gaps: false };
-    match sources.until {
-        Some(until) => search.evaluate_period(&sources.held.document, sources.since, until)?,
-        None => {
-            let state = sources.held.document.state();
-            let Some(view) = TenantView::build(state, None, Ciphertexts::default(), &mut BTreeMap::new()) else {
-                unreachable!("fetched as a tenant's document and checked to be one")
-            };
-            let machines = Machines::with_renewals(&Arc::new(view), all_members(&sources.held.document), sources.now);
-            search.evaluate(&machines, machines.view.agents.keys(), logs)?;
+    let members = all_members(&sources.held.document);
+    let (search, omitted) = match search(sources, &keys, &members, logs) {
+        Err(_) if members.iter().any(|id| !tenant.enrolments.contains_key(*id)) => {
+            (search(sources, &keys, &BTreeSet::new(), logs)?, Some(OMITTED.to_owned()))
         }
-    }
+        found => (found?, None),
+    };
     let mut last: BTreeMap<(KeyId, &str), WallTime> = BTreeMap::new();
     let mut last_release = last.clone();
     let chosen = BTreeSet::from_iter(&keys);
@@ -323,6 +345,7 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
             .has_gaps
             .then(|| UNKNOWN.to_owned())
             .into_iter()
+            .chain(omitted)
             .chain(halted)
             .chain(heirs)
             .chain(readers)

@@ -8,6 +8,7 @@ use keymesh_wire::body::{Body, Role, RoleRevocation, Scope};
 use keymesh_wire::ids::PrincipalId;
 
 use crate::report::lockout::{Admins, Role as Kind};
+use crate::session::change_set::name_of;
 use crate::session::right::Right;
 use crate::text::format::{count, list_words};
 use crate::text::names::{Names, scope_path};
@@ -21,6 +22,8 @@ pub struct Ending {
     pub blocked: Vec<String>,
     /// What the user should know before.
     pub warnings: Vec<String>,
+    /// A warning if too few admins remain to spare one.
+    pub remaining: Option<String>,
 }
 
 /// Returns the admins of a tenant or the operators of the mesh.
@@ -83,7 +86,8 @@ impl Ending {
             }
         }
         if admins.len() == 3 && admins.contains_key(signer) {
-            self.warnings.push(kind.warning_of_two("this leaves"));
+            let option = document.tenant().map(|tenant| format!(" --tenant {}", tenant.name)).unwrap_or_default();
+            self.remaining = Some(kind.warning_of_two(&format!("{} would have", name_of(document))) + &option);
         }
         if admins.len() == 2 {
             self.warnings.push(format!(
@@ -126,7 +130,9 @@ mod tests {
     #[test]
     fn the_removal_of_the_third_operator_gets_a_warning() {
         assert!(
-            plan(&TestDocument::mesh().document, "cem", "ann").warnings.concat().contains("leaves only two operators")
+            plan(&TestDocument::mesh().document, "cem", "ann")
+                .remaining
+                .is_some_and(|text| text.contains("only two operators"))
         );
     }
 

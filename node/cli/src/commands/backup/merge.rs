@@ -30,7 +30,7 @@ pub struct Merge {
     /// Do not read the nodes that still run
     #[arg(long)]
     offline: bool,
-    /// Test destinations by themselves: ignore a file server's snapshots, and do not name other destinations; not for a restore
+    /// Test only these destinations: ignore a file server's snapshots, and do not name other destinations; not for a restore
     #[arg(long, requires = "offline")]
     alone: bool,
 }

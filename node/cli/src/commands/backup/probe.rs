@@ -30,10 +30,10 @@ const CONTENT: &[u8] = b"keymesh has tried this destination. You can delete this
 /// Destinations to try.
 #[derive(Debug, Args)]
 pub struct Probe {
-    /// Try this bucket or directory [default: those of the node on this machine]
+    /// Try this bucket or directory [default: the destinations of the node on this machine]
     #[arg(value_name = "DESTINATION")]
     destination: Option<String>,
-    /// Try those of the node with this node.toml
+    /// Try the destinations of the node with this node.toml
     #[arg(long, value_name = "FILE", conflicts_with = "destination")]
     config: Option<PathBuf>,
     /// Look for the object in this source, named as for a merge
@@ -112,9 +112,7 @@ pub fn of_node(section: &Backup, search: Search<'_>) -> Result<ProbeReport, Admi
                 )));
             }
             Some((_, own)) if owner(own) != Some(nix::unistd::geteuid().as_raw()) => {
-                probed.note = Some(printable(&format!(
-                    "NOTE: {place} was tried with your rights, not with those of the node's user"
-                )));
+                probed.note = Some(printable(&format!("NOTE: {place} was tried as your user, not as the node's user")));
             }
             _ => {}
         }

@@ -216,6 +216,13 @@ fn approvers_see_that_a_later_file_has_abandoned_a_change() {
         .for_each(|(person, status)| drop(scene.applied(person, "new.toml", status)));
     assert_eq!(scene.count("pending", "pending"), 0);
 
+    // A blocked step holds the removal back, so a second run would withdraw nothing.
+    scene.admin("keyring create shop/disks --class quorum");
+    let blocked = "[keyrings]\n'shop/disks' = { class = 'leased' }";
+    scene.write("new.toml", &format!("version = 1\ntenant = 'acme'\nscope = 'shop'\n[quotas]\nshop = 8\n{blocked}"));
+    assert_eq!(scene.apply("admin", "new.toml --prune", 1, "waits-for-admins"), ["quota of shop"]);
+    assert_eq!(scene.applied("admin", "new.toml --prune --check", 1)["other_proposals"], Value::Null);
+
     // The tenant's own file leaves the team alone.
     scene.write("tenant.toml", "version = 1\ntenant = 'acme'");
     assert!(!scene.apply("admin", "tenant.toml --prune --check", 7, "differs").contains(&"policy of shop".to_owned()));
