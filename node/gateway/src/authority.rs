@@ -114,8 +114,12 @@ impl Authority {
 
     /// Returns the time from which clients reject the authority.
     fn end(&self) -> Option<WallTime> {
+        end_of(&self.own_certificate()?)
+    }
+
+    fn own_certificate(&self) -> Option<CertificateDer<'static>> {
         let trusted = || CertificateDer::from_pem_file(self.state.join(CERTIFICATE_FILE)).ok();
-        end_of(&self.certificate.clone().or_else(trusted)?)
+        self.certificate.clone().or_else(trusted)
     }
 
     /// Returns an error if the authority has ended, and a warning if it ends soon.
@@ -238,6 +242,19 @@ pub fn check_end(state: &Path, now: WallTime) -> Result<Option<String>, Authorit
     Authority::read(state).map_or(Ok(None), |authority| authority.check_end(now))
 }
 
+/// Describes the problem if the authority in the state directory is not valid yet, because the clock was ahead at its creation.
+pub(crate) fn not_valid_yet(state: &Path, now: WallTime) -> Option<String> {
+    let start = issued::start_of(&Authority::read(state).ok()?.own_certificate()?)?;
+    (now < start).then(|| {
+        format!(
+            "the gateway's authority is not valid before {}, so clients reject it; unless this machine's clock is wrong, \
+             replace it: {}",
+            rfc3339::format(start),
+            replacement(state)
+        )
+    })
+}
+
 /// Says how to replace the authority.
 fn replacement(state: &Path) -> String {
     let key = state.join(KEY_FILE);
@@ -326,6 +343,16 @@ mod tests {
         let gateway = Authority::open(folder.path(), &[]).expect("read");
         assert!(is_trusted(folder.path(), gateway, "new.example"));
         assert_eq!(warning_about(folder.path(), &names(&["new.example"])), None);
+    }
+
+    #[test]
+    fn an_authority_from_the_future_is_reported() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (state, last_month) = (folder.path(), WallTime(wall().0 - Millis::seconds(30 * DAY).0));
+        assert_eq!(not_valid_yet(state, last_month), None, "there is no authority");
+        open(state);
+        assert_eq!(not_valid_yet(state, wall()), None);
+        assert!(not_valid_yet(state, last_month).is_some_and(|problem| problem.contains(KEY_FILE)));
     }
 
     #[test]

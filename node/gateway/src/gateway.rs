@@ -132,6 +132,9 @@ fn temporary_state(config: &Config) -> Result<tempfile::TempDir, GatewayError> {
 pub fn check(config: &Config) -> Result<String, GatewayError> {
     let folder = temporary_state(config)?;
     let names = certified_names(config);
+    if let Some(problem) = authority::not_valid_yet(&config.state, wall()).filter(|_| !names.is_empty()) {
+        return Err(GatewayError::File { path: config.state.clone(), source: io::Error::other(problem) });
+    }
     let ending = if names.is_empty() { None } else { authority::check_end(&config.state, wall())? };
     let warnings = authority::warning_about(&config.state, &names).into_iter().chain(ending);
     // The service accepts only custodians that follow from the history that it remembers.

@@ -109,6 +109,12 @@ fn is_named(name: &Name, common_name: &str) -> bool {
     name.0.iter().flat_map(|part| part.0.iter()).any(|field| field.value.value() == common_name.as_bytes())
 }
 
+/// Returns the start of a certificate's validity.
+pub(super) fn start_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
+    let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
+    Some(time_of(parsed.tbs_certificate.validity.not_before))
+}
+
 /// Returns the end of a certificate's validity.
 pub fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
     let parsed = x509_cert::Certificate::from_der(certificate).ok()?;

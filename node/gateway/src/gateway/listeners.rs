@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use keymesh_client::system::wall;
 use keymesh_listener::{BindError, Clients, Counters, Listener, OpenListener, Protocol};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
@@ -69,7 +70,9 @@ pub struct Certified {
 /// Loads the certificates of all listeners. The listeners of one protocol share the certificate that the gateway issues.
 pub fn certificates(config: &Config) -> Result<Vec<Certified>, GatewayError> {
     let names = certified_names(config);
-    if let Some(warning) = authority::warning_about(&config.state, &names) {
+    // The gateway starts anyway, because its own clock may be the wrong one.
+    let early = authority::not_valid_yet(&config.state, wall()).filter(|_| !names.is_empty());
+    for warning in authority::warning_about(&config.state, &names).into_iter().chain(early) {
         tracing::warn!("{warning}");
     }
     let mut issued: BTreeMap<&str, Arc<ListenerCertificate>> = BTreeMap::new();
