@@ -20,6 +20,7 @@ use keymesh_admin::warning::Warning;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_server::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::text::trim_copied;
 use serde::Serialize;
@@ -75,8 +76,8 @@ Example:
   keymesh person protect ann.key
 
 The file becomes an OpenSSH private key, with its public key next to it. Then
-  ssh-add ann.key; keymesh --as ann.key.pub …      an SSH agent signs, and you type the passphrase once
-  ssh-keygen -p -f ann.key                         another passphrase
+  ssh-add ann.key             an SSH agent signs, and you type the passphrase once
+  ssh-keygen -p -f ann.key    another passphrase
 Copies of the old file still work without a passphrase. Versions up to 0.1.0 cannot read the new format.")]
     Protect {
         /// The key file
@@ -118,13 +119,24 @@ pub fn create(name: String, out: &Path, passphrase: bool) -> Result<Output, Admi
             return Err(KeyFileError::Exists { path: out.to_owned() }.into());
         }
         expect_no_other(out, identity.principal())?;
-        let (private, public) = signer::protect(&identity, &printable(&name), &new_passphrase::ask()?)?;
-        keyfile::create_with(out, private.expose_secret())?;
-        write_public(out, &public)?;
+        write_protected(&identity, &name, out, &new_passphrase::ask()?)?;
     } else {
         keyfile::create(out, KeyKind::Person, &identity)?;
     }
     Ok(Output::of(&NewKey { name, principal: identity.principal(), file: path_text(out) }, Detail::Summary))
+}
+
+/// Creates a key file with a passphrase that the user has typed already.
+pub(super) fn create_protected(name: &str, out: &Path, passphrase: &SecretBytes) -> Result<(), AdminError> {
+    let identity = Identity::generate(&mut keymesh_client::system::randomness());
+    expect_no_other(out, identity.principal())?;
+    write_protected(&identity, name, out, passphrase)
+}
+
+fn write_protected(identity: &Identity, name: &str, out: &Path, passphrase: &SecretBytes) -> Result<(), AdminError> {
+    let (private, public) = signer::protect(identity, &printable(name), passphrase)?;
+    keyfile::create_with(out, private.expose_secret())?;
+    write_public(out, &public)
 }
 
 /// Shows the rights of a person named `file`, because no file has this name.

@@ -171,6 +171,7 @@ fn everyday_jobs_keep_the_rules_of_the_commands_that_they_call() {
     a_revocation_is_explained_and_lifted(&fixture);
     the_example_of_the_library_adds_and_revokes_a_machine(&fixture);
     an_invited_approver_approves_a_machine(&fixture);
+    a_colleague_is_offered_a_passphrase_and_types_it_once(&fixture);
     changes_of_rights_are_confirmed_by_name(&fixture);
     a_backup_says_whether_it_was_checked(&fixture);
     a_reinstalled_machine_gets_its_disks_back(&fixture);
@@ -298,6 +299,28 @@ fn the_example_of_the_library_adds_and_revokes_a_machine(fixture: &Fixture) {
     example::add_and_revoke(fixture.path("context.toml").as_ref(), "example-1").expect("the example runs");
     fixture.admin(0, "key show example-1");
     assert!(fixture.admin(0, "revocation status").to_string().contains("join:example-1"));
+}
+
+fn a_colleague_is_offered_a_passphrase_and_types_it_once(fixture: &Fixture) {
+    // A prompt discards earlier input, so the colleague keeps typing.
+    const SCRIPT: &str = r#"cd "$1"; export KEYMESH="$2"; unset SSH_AUTH_SOCK
+"$KEYMESH" --context plain/context.toml join gus.invitation | grep 'no passphrase'
+printf '#!/bin/sh\necho correct horse\n' > type; chmod +x type
+for try in $(seq 300); do ./type && sleep 0.2 || break; done |
+    script -qec 'exec "$KEYMESH" --context gus/context.toml join gus.invitation' /dev/null
+found='setsid -w "$KEYMESH" --context own.toml init gus --as gus.key'
+cd gus
+ssh-agent sh -c "$found" 2>&1 | grep 'no terminal to ask'
+SSH_ASKPASS=../type SSH_ASKPASS_REQUIRE=force ssh-agent sh -c "ssh-add gus.key && $found""#;
+    packages::ensure("ssh-agent", "openssh-client").expect("ssh-agent is here or can be installed");
+    let (net, out) = (&fixture.0.net, fixture.path("gus.invitation"));
+    for (inviter, is_operator) in [("admin", false), ("founder", true)] {
+        let said = net.text_as(inviter, &["invite", "gus", "--out", &out]).expect("an invitation");
+        assert_eq!(said.contains("--role operator"), is_operator, "{said}");
+    }
+    let shell = Tool::new("/bin/sh".as_ref(), &net.dir.join("commands.log")).with(["-exc", SCRIPT, "sh"]);
+    let answer = shell.run([&net.dir, &net.binaries.keymesh]).expect("it runs");
+    assert!(answer.succeeded(), "{}", text(&answer));
 }
 
 fn an_invited_approver_approves_a_machine(fixture: &Fixture) {

@@ -3,7 +3,7 @@
 //! | | |
 //! |---|---|
 //! | a keymesh key file | contains the key without protection |
-//! | an OpenSSH private key | may have a passphrase, which each command asks for once |
+//! | an OpenSSH private key | may have a passphrase, which each command asks for once, unless an SSH agent has the key |
 //! | an OpenSSH public key | an SSH agent has the private key, perhaps on a hardware token, and signs |
 
 mod openssh;
@@ -47,7 +47,10 @@ enum Form {
 pub fn load(path: &Path, user: &dyn User) -> Result<Arc<dyn Signer>, AdminError> {
     Ok(match form(path)? {
         Form::Keymesh => Arc::new(keyfile::load(path, KeyKind::Person)?),
-        Form::Private(text) => Arc::new(openssh::open(path, &text, |tries| user.passphrase(path, tries))?),
+        Form::Private(text) => match openssh::encrypted_principal(path, &text).and_then(ssh_agent::Key::find) {
+            Some(key) => Arc::new(key),
+            None => Arc::new(openssh::open(path, &text, |tries| user.passphrase(path, tries))?),
+        },
         Form::Public(principal) => Arc::new(ssh_agent::Key::new(principal)?),
     })
 }
@@ -121,8 +124,7 @@ fn form(path: &Path) -> Result<Form, AdminError> {
 pub fn cannot_ask(path: &Path) -> AdminError {
     let path = path.display();
     AdminError::usage(format!(
-        "{path} has a passphrase, but there is no terminal to ask for it; let an SSH agent sign: ssh-add {path}, then pass \
-         the public key (--as {path}.pub)"
+        "{path} has a passphrase, but there is no terminal to ask for it; let an SSH agent sign: ssh-add {path}"
     ))
 }
 

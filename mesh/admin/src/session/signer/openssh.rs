@@ -51,6 +51,12 @@ pub(super) fn principal(path: &Path, text: &SecretBytes) -> Result<PrincipalId, 
     ed25519(path, read(path, text)?.public_key().key_data())
 }
 
+/// Returns the principal of a private key that has a passphrase.
+pub(super) fn encrypted_principal(path: &Path, text: &SecretBytes) -> Option<PrincipalId> {
+    let key = read(path, text).ok().filter(PrivateKey::is_encrypted)?;
+    ed25519(path, key.public_key().key_data()).ok()
+}
+
 /// Returns true if a text starts with the type of a public key.
 pub(super) fn starts_with_type(text: &str) -> bool {
     ["ssh-", "sk-", "ecdsa-"].iter().any(|start| text.starts_with(start))
@@ -153,7 +159,10 @@ fn unreadable(path: &Path, expected: &'static str, error: ssh_key::Error) -> Adm
 }
 
 fn other_kind(path: &Path, kind: &str) -> AdminError {
-    let what = format!("its type is {kind}; create an Ed25519 key with `ssh-keygen -t ed25519`");
+    let what = format!(
+        "its type is {kind}; create an Ed25519 key with `ssh-keygen -t ed25519`. A hardware token needs a key that \
+         `ssh-add -L` lists as ssh-ed25519, as on an OpenPGP card; FIDO keys do not work. See \"Protect your key\" in planning.md"
+    );
     AdminError::content(path, "an Ed25519 key", what)
 }
 
@@ -219,5 +228,6 @@ mod tests {
         let token = "sk-ssh-ed25519@openssh.com AAAAGnNrLXNzaC1lZDI1NTE5QG9wZW5zc2guY29tAAAAICFo/k5LU8863u66YC9eUO2170QduohPURkQnbLa/dczAAAABHNzaDo= ann";
         let error = public(Path::new("id.pub"), token).expect_err("refused").to_string();
         assert!(error.contains("sk-ssh-ed25519") && error.contains("ssh-keygen -t ed25519"), "{error}");
+        assert!(error.contains("OpenPGP card"), "{error}");
     }
 }

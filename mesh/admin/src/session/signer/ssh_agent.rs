@@ -1,6 +1,6 @@
 //! Signs with keys in an SSH agent, perhaps on a hardware token. The agent never reveals the private key.
 //!
-//! The protocol is that of `draft-ietf-sshm-ssh-agent`, of which only one request is needed. The signed messages are
+//! The protocol is that of `draft-ietf-sshm-ssh-agent`; only two requests are needed. The signed messages are
 //! COSE structures, which no SSH server accepts for a login.
 
 use std::env;
@@ -14,12 +14,20 @@ use keymesh_wire::sign::{self, SIGNATURE_BYTES, Signer, SigningError};
 
 use crate::error::AdminError;
 
+const LIST_REQUEST: u8 = 11;
+const LIST_RESPONSE: u8 = 12;
 const SIGN_REQUEST: u8 = 13;
 const SIGN_RESPONSE: u8 = 14;
 const ALGORITHM: &[u8] = b"ssh-ed25519";
 
 /// Maximum size of a response. Signatures of this kind are smaller.
 const ANSWER_BYTES: usize = 1024;
+
+/// Maximum size of the list of keys, as in OpenSSH.
+const LIST_BYTES: usize = 256 * 1024;
+
+/// Time for the list of keys, which needs no user.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Time for the user to find a token and touch it.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -42,18 +50,32 @@ impl Key {
         }
     }
 
+    /// Returns the key if an agent is running and has it.
+    pub(super) fn find(principal: PrincipalId) -> Option<Self> {
+        let key = Self::new(principal).ok()?;
+        let answer = key.exchange(&[LIST_REQUEST], LIST_BYTES, LIST_TIMEOUT).ok()?;
+        is_listed(&answer, &key.blob()).then_some(key)
+    }
+
+    fn blob(&self) -> Vec<u8> {
+        [string(ALGORITHM), string(self.principal.as_bytes())].concat()
+    }
+
     fn ask(&self, message: &[u8]) -> io::Result<Vec<u8>> {
-        let mut agent = UnixStream::connect(&self.socket)?;
-        agent.set_read_timeout(Some(TIMEOUT))?;
-        agent.set_write_timeout(Some(TIMEOUT))?;
-        let key = [string(ALGORITHM), string(self.principal.as_bytes())].concat();
         let no_flags = [0; 4];
-        let request = [&[SIGN_REQUEST][..], &string(&key), &string(message), &no_flags].concat();
-        agent.write_all(&string(&request))?;
+        let request = [&[SIGN_REQUEST][..], &string(&self.blob()), &string(message), &no_flags].concat();
+        self.exchange(&request, ANSWER_BYTES, TIMEOUT)
+    }
+
+    fn exchange(&self, request: &[u8], max_bytes: usize, timeout: Duration) -> io::Result<Vec<u8>> {
+        let mut agent = UnixStream::connect(&self.socket)?;
+        agent.set_read_timeout(Some(timeout))?;
+        agent.set_write_timeout(Some(timeout))?;
+        agent.write_all(&string(request))?;
         let mut length = [0; 4];
         agent.read_exact(&mut length)?;
         let length = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
-        if length > ANSWER_BYTES {
+        if length > max_bytes {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "its answer is too long"));
         }
         let mut answer = vec![0; length];
@@ -72,7 +94,8 @@ impl Signer for Key {
         let answer = self.ask(message).map_err(|error| failed(format!("does not answer: {error}")))?;
         let signature = signature(&answer).filter(|signature| sign::verify(&self.principal, message, signature));
         signature.ok_or_else(|| {
-            failed("does not sign with this key; `ssh-add -L` lists its keys, and `ssh-add KEYFILE` adds one".into())
+            failed("does not sign with this key; `ssh-add -L` lists its keys, and `ssh-add KEYFILE` adds one. To sign with a private \
+                 key file instead, unset SSH_AUTH_SOCK".into())
         })
     }
 }
@@ -81,6 +104,18 @@ impl Signer for Key {
 fn string(bytes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     [&length.to_be_bytes(), bytes].concat()
+}
+
+/// Returns true if a response lists this key. After their number, keys and their comments alternate.
+fn is_listed(answer: &[u8], blob: &[u8]) -> bool {
+    let Some(([LIST_RESPONSE, ..], mut rest)) = answer.split_first_chunk::<5>() else { return false };
+    let strings = std::iter::from_fn(|| {
+        let (length, tail) = rest.split_first_chunk()?;
+        let (string, tail) = tail.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+        rest = tail;
+        Some(string)
+    });
+    strings.step_by(2).any(|listed| listed == blob)
 }
 
 /// Extracts the signature from a response.
@@ -132,6 +167,14 @@ mod tests {
     fn an_agent_signs_what_it_is_given() {
         let signature = asked(|identity, message| signed(&identity.sign(message))).expect("signed");
         assert_eq!(signature, Identity::from_seed(Secret32::from_array(&mut [7; 32])).sign(b"message"));
+    }
+
+    #[test]
+    fn only_whole_keys_in_the_list_count() {
+        let strings = ["first", "ann", "second", ""].map(|text| string(text.as_bytes())).concat();
+        let answer = [&[LIST_RESPONSE, 0, 0, 0, 2][..], &strings].concat();
+        assert!(is_listed(&answer, b"first") && is_listed(&answer, b"second") && !is_listed(&answer, b"ann"));
+        assert!((0..answer.len() - 4).all(|length| !is_listed(&answer[..length], b"second")));
     }
 
     #[test]

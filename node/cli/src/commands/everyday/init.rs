@@ -12,10 +12,12 @@ use keymesh_admin::session::{names, signer};
 use keymesh_admin::text::format::path_text;
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
+use keymesh_wire::printable::shell_word;
 
 use super::Steps;
 use crate::commands::person;
-use crate::input::confirm::Consent;
+use crate::input::confirm::{Consent, is_asked};
+use crate::input::new_passphrase;
 use crate::output::Output;
 
 /// The file that new nodes need.
@@ -57,7 +59,7 @@ pub struct OwnKey {
 
 impl OwnKey {
     /// Returns the key file in `--as`, the one that the context has for this `mesh`, or else the file next to the context that
-    /// has the user's name. Creates that one if it is missing.
+    /// has the user's name. Creates that one if it is missing, and offers a passphrase to a user who joins an existing mesh.
     pub fn find_or_create(
         &self,
         env: &Env,
@@ -78,8 +80,20 @@ impl OwnKey {
         } else if env.key_flag().is_none() {
             let folder = path.parent().unwrap_or(&path);
             std::fs::create_dir_all(folder).map_err(|source| AdminError::file(folder, "create", source))?;
-            person::create(name.to_owned(), &path, self.passphrase)?;
+            let question = "New passphrase for your key, or Enter to leave it unencrypted";
+            let offers = mesh.is_some() && !self.passphrase && is_asked(env);
+            let typed = if offers { new_passphrase::ask_for_optional(question)? } else { None };
+            match &typed {
+                Some(passphrase) => person::create_protected(name, &path, passphrase)?,
+                None => _ = person::create(name.to_owned(), &path, self.passphrase)?,
+            }
             steps.say(format!("Your new key is in {}. Keep a copy offline: it cannot be recovered.", path.display()));
+            let (has_passphrase, file) = (self.passphrase || typed.is_some(), shell_word(&path_text(&path)));
+            steps.say(match has_passphrase {
+                true => format!("To type its passphrase only once: ssh-add {file}"),
+                false => format!("It has no passphrase, so anyone with a copy can act as you. To set one: keymesh person protect {file}"),
+            });
+            steps.record("has_passphrase", has_passphrase);
         }
         let used = absolute(&path)?;
         if let Some(earlier) = saved.filter(|saved| **saved != used) {
@@ -149,7 +163,9 @@ mod tests {
         let file = |name: &str| folder.path().join(name);
         let [mesh, other] = [1, 2].map(|byte| MeshId::from_bytes([byte; 32]));
         let find = |saved: &str, mesh_to_join| {
-            let mut env = Flags { context: Some(file("context.toml")), ..Flags::default() }.open().expect("a context");
+            let mut env = Flags { context: Some(file("context.toml")), json: true, ..Flags::default() }
+                .open()
+                .expect("a context");
             (env.context.mesh, env.context.key) = (Some(mesh), Some(file(saved)));
             let mut steps = Steps::default();
             let key = OwnKey { passphrase: false }.find_or_create(&env, Some(mesh_to_join), "bob", &mut steps);

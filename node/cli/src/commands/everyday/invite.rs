@@ -36,6 +36,7 @@ Example:
   keymesh invite carol=who_51f0…        # makes her an admin, if enough admins agree
 
   keymesh invite lea --role approver    # fewer rights
+  keymesh invite gus --role admin --role operator    # also manages the nodes
 
 Check with the colleague, for example by telephone, that the id is really theirs. When a colleague leaves: keymesh revoke carol")]
 pub struct Invite {
@@ -59,8 +60,8 @@ Examples:
   keymesh join carol.invitation
   keymesh join mesh.invitation --as bob.key    # a founder; at a terminal, continues like `keymesh approve`
 
-If you have a key for this mesh, you keep it. Otherwise, one is created on this computer and never leaves it. For a machine, see
-`keymesh-agent join`; for a node, `keymesh node join`.")]
+If you have a key for this mesh, you keep it. Otherwise, one is created on this computer and never leaves it. At a terminal, you
+can give it a passphrase. For a machine, see `keymesh-agent join`; for a node, `keymesh node join`.")]
 pub struct Join {
     /// Read this invitation, which `keymesh invite` or `keymesh node add` wrote
     #[arg(value_name = "FILE")]
@@ -95,6 +96,11 @@ pub fn invite(env: &mut Env, invite: &Invite) -> Result<Output, AdminError> {
         env.mesh()?,
         out = out.display()
     );
+    if invite.roles == [ADMIN] && env.key_file().is_ok_and(|key| operator_name(env, &key).is_some()) {
+        output.text += &format!(
+            "\nOnly operators like you manage the nodes. To invite {name} as both: keymesh invite {name} --role admin --role operator"
+        );
+    }
     Ok(output)
 }
 
