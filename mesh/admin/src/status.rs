@@ -2,6 +2,7 @@
 //!
 //! The list of expected nodes and documents comes from the mesh's signed document.
 
+mod missing_rules;
 mod next_step;
 mod waiting;
 
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keymesh_advisor::conditions::list::LOCKED_OUT;
-use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey};
+use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
@@ -122,6 +123,10 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let mut found = conditions::of_survey(&survey);
     found.extend(held.iter().flat_map(|held| conditions::of_mesh(held.mesh(), &around)));
     found.extend(tenants.read.iter().flat_map(|read| read.findings.iter().cloned()));
+    let older_mesh = held.and_then(|held| rules::older_level(&held.document));
+    found.extend(older_mesh.and_then(|_| rules::of_older_mesh()));
+    let levels = tenants.read.iter().filter_map(|read| Some((read.state.name().as_str(), read.state.level()?)));
+    let missing_rules = missing_rules::describe(older_mesh, &levels.collect::<Vec<_>>());
     let writers =
         remember_writers(env, nodes.iter().filter(|node| node.backup_reach().is_some()).filter_map(NodeReport::status));
     found.extend(
@@ -160,7 +165,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
         drills: tenants.read.iter().flat_map(|read| read.drills(env)).collect(),
         unread: tenants.unread,
         removed_nodes,
-        notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().collect(),
+        notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().chain(missing_rules).collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
     Ok(StatusReport { mesh: report, waiting, next, has_failed })

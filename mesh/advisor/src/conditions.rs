@@ -36,6 +36,8 @@ mod mesh;
 mod node;
 mod node_custody;
 mod releases;
+#[doc(hidden)]
+pub mod rules;
 mod survey;
 mod tenant;
 

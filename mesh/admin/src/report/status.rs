@@ -40,7 +40,7 @@ pub struct MeshStatus {
     /// The nodes that were removed lately or that something still needs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed_nodes: Vec<RemovedNode>,
-    /// Facts that matter only for programs of earlier versions.
+    /// Facts that matter only for programs and documents of earlier versions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Everything that needs attention, as text.

@@ -26,6 +26,7 @@ pub const LOST_ROOT: &str = "lost-root";
 pub(super) const LOST_VERSIONS: &str = "lost-versions";
 pub const NO_LESSEE: &str = "no-lessee";
 pub(super) const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
+pub(super) const OLDER_MESH_RULES: &str = "older-mesh-rules";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
 pub const LOCKED_OUT: &str = "locked-out-machines";
@@ -463,8 +464,11 @@ pub static CONDITIONS: &[Condition] = &[
         .says("only one admin can change the tenant, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --tenant TENANT`"),
     Condition::new("older-rules", Info, Check::Tenant(tenant::older_rules))
-        .says("it uses the rules of an earlier version, so the loss of several custodians can undo earlier decisions")
-        .remedy("once all nodes and command lines are upgraded: `keymesh tenant upgrade TENANT`, and `keymesh mesh upgrade`"),
+        .says("it lacks rules of this version, which `keymesh status` lists for its admins")
+        .remedy("once all nodes and command lines are upgraded: `keymesh tenant upgrade TENANT`"),
+    Condition::new(OLDER_MESH_RULES, Info, Check::Survey(|_| Vec::new()))
+        .says("it lacks rules of this version, which `keymesh status` lists")
+        .remedy("once all nodes and command lines are upgraded: `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")
         .remedy("encrypt the key as operations.md describes; the node then needs a TPM, an HSM or a passphrase at every start")

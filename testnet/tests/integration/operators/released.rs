@@ -345,6 +345,9 @@ fn machines_that_are_added_at_once_below_level_5_keep_their_permits() {
     let changes_nothing = |line: &String| must(line)["changes"]["statements"] == serde_json::json!([]);
     let all_are_permitted = || lines.iter().all(changes_nothing);
     assert!(all_are_permitted());
+    let status = must("status");
+    assert!(status["notes"].to_string().contains("Machines can own keys"), "{}", status["notes"]);
+    assert!(status["conditions"].to_string().contains("older-mesh-rules"), "{}", status["conditions"]);
     must("tenant upgrade other");
     assert_eq!(must(&add(4))["effective"], true);
     assert!(changes_nothing(&add(5)) && all_are_permitted());

@@ -72,7 +72,7 @@ impl MeshStatus {
         })
     }
 
-    /// Describes the disks that may be erased, and what matters only for programs of earlier versions.
+    /// Describes the disks that may be erased, and what matters only for programs and documents of earlier versions.
     fn side_notes(&self) -> impl Iterator<Item = String> {
         erasable(&self.removed_nodes).into_iter().chain(self.notes.iter().cloned()).map(|line| printable(&line))
     }
@@ -163,7 +163,7 @@ impl MeshStatus {
         parts.push(self.backups(view));
         parts.extend(self.continuous_line());
         parts.extend(self.drill_lines());
-        parts.extend(self.side_notes());
+        parts.extend(self.side_notes().reduce(|lines, line| format!("{lines}\n{line}")));
         parts.push(leases_table(&reached, &self.documents, summed, view).text(view, "no leases"));
         if !self.pending_revocations.is_empty() {
             let lines = self.pending_revocations.iter().map(|one| format!("  {}: {}", one.name, one.describe()));
