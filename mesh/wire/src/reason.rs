@@ -231,7 +231,7 @@ reasons! {
         "try again; if it lasts, have an admin run `keymesh tenant post-quantum`";
     VersionLimit = "version-limit":
         "this machine has tried to add too many versions to this key",
-        "wait up to a day, or have a key-maker add one with `keymesh key rotate`";
+        "wait up to a day, and try again";
     NewerVersion = "newer-version":
         "the key has a version with a later time",
         "try again; if it lasts, have an admin look up that time with `keymesh key show`";

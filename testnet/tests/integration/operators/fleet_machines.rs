@@ -158,7 +158,7 @@ fn disks_get_separate_keys_and_are_never_overwritten() {
     fails(first, TEST, "refused");
     assert_ne!(ok(&heir, ROTATE)["key_version"], known_to_first);
     assert_eq!(ok(&heir, ROTATE)["changed"], true);
-    fails(&heir, ROTATE, "version-limit");
+    ["version-limit", "a day, and try again"].into_iter().for_each(|said| fails(&heir, ROTATE, said));
     ok(&heir, TEST);
     fs::remove_file(first.dir.join("data.img")).expect("replaced");
     assert_ne!(ok(first, &scene.join("data.img"))["key"], data, "the disk's earlier key has another owner");
