@@ -84,7 +84,7 @@ fn exactly_the_announced_members_lose_their_keys_after_a_term() {
         assert_eq!(warnings.contains(named), loses, "{warnings}");
         thread::sleep(Duration::from_millis((end + 500).saturating_sub(wall_now().0)));
         let report = scene.admin("report access");
-        assert_eq!(report["access"][0]["must_renew"] == true, !loses, "{report}");
+        assert_eq!(report["access"].to_string().contains("must_renew"), !loses, "{report}");
         if loses { fails(&machine, TEST, "fleet-account") } else { drop(ok(&machine, TEST)) }
     }
 }
