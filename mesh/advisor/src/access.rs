@@ -106,7 +106,7 @@ pub fn purpose(own: &str, clients: &[String], must_renew: bool) -> String {
     if must_renew { format!("{purpose}, if it starts and renews") } else { purpose }
 }
 
-/// Describes who can inherit a key, if the fleet of its owner has such a rule. Only the machines know which disks they have.
+/// Describes who can inherit a key, if its owner belongs to a fleet with such a rule. Only the machines know which disks they have.
 pub fn heirs(tenant: &TenantState, key: &KeyId) -> Option<String> {
     let owner = tenant.keys.get(key).filter(|key| key.state == KeyState::Active)?.owner.as_deref()?;
     let fleet = fleet_of_launcher(&owner.launcher).filter(|fleet| tenant.denial_of_fleet(fleet).is_none())?;

@@ -128,7 +128,7 @@ impl fmt::Display for Warning {
                 let gateways: Vec<String> = gateways.iter().map(|agent| format!("gateway {}", short(agent))).collect();
                 write!(
                     f,
-                    "{} would no longer serve client {client}, and would lose any role that only it needs",
+                    "{} would no longer serve client {client}, and would lose any role that only this client needs",
                     list_words(&gateways)
                 )
             }

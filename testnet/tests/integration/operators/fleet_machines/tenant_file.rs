@@ -218,9 +218,9 @@ fn approvers_see_that_a_later_file_has_abandoned_a_change() {
 
     // A blocked step holds the removal back, so a second run would withdraw nothing.
     scene.admin("keyring create shop/disks --class quorum");
-    let blocked = "[keyrings]\n'shop/disks' = { class = 'leased' }";
+    let blocked = "[keyrings]\n'shop/disks' = { class = 'leased', lease = '10m' }";
     scene.write("new.toml", &format!("version = 1\ntenant = 'acme'\nscope = 'shop'\n[quotas]\nshop = 8\n{blocked}"));
-    assert_eq!(scene.apply("admin", "new.toml --prune", 1, "waits-for-admins"), ["quota of shop"]);
+    assert_eq!(scene.apply("admin", "new.toml --prune", 1, "waits-for-admins"), ["quota of shop", "policy of shop"]);
     assert_eq!(scene.applied("admin", "new.toml --prune --check", 1)["other_proposals"], Value::Null);
 
     // The tenant's own file leaves the team alone.
