@@ -38,10 +38,15 @@ impl Fixture {
     /// Runs a command that has to end with this status, and waits until all nodes have its changes. Returns its result, or
     /// its error. `@NAME` is a file in the mesh's directory.
     pub(super) fn run(&self, tool: &Tool, status: i32, line: &str) -> Value {
+        self.run_among(&self.0.net.all(), tool, status, line)
+    }
+
+    /// Like [`Fixture::run`], but waits only for these nodes. A displaced or removed node gets no further statements.
+    fn run_among(&self, nodes: &[usize], tool: &Tool, status: i32, line: &str) -> Value {
         let word = |word: &str| word.strip_prefix('@').map_or_else(|| word.to_owned(), |name| self.path(name));
         let answer = tool.run(line.split(' ').map(word)).expect("it runs");
         assert_eq!(answer.status, Some(status), "{}", text(&answer));
-        self.0.net.wait_equal(&self.0.net.all(), TIMEOUT).expect("all nodes know the same");
+        self.0.net.wait_equal(nodes, TIMEOUT).expect("all nodes know the same");
         Some(answer.printed().value).filter(|value| !value.is_null()).unwrap_or_else(|| answer.error())
     }
 
@@ -528,8 +533,8 @@ fn scripts_get_the_warnings_of_the_text() {
         (fixture.admin(0, "backup --out @first.backup"), "notes", "move it offline"),
         (fixture.run(&founder, 0, "mesh voters n1 n2"), "notes", "fewer than three"),
         (fixture.admin(0, "root accept-provider aws"), "warnings", "with these shares"),
-        (fixture.admin(0, "tenant displace n3"), "warnings", "share"),
-        (fixture.run(&founder, 0, "node remove n3"), "notes", "vot"),
+        (fixture.run_among(&[0, 1], fixture.0.net.cli(), 0, "tenant displace n3"), "warnings", "share"),
+        (fixture.run_among(&[0, 1], &founder, 0, "node remove n3"), "notes", "vot"),
     ];
     let missing: Vec<_> =
         results.iter().filter(|(result, key, part)| !result[*key].to_string().contains(*part)).collect();
