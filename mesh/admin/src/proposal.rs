@@ -44,7 +44,7 @@ use crate::text::names::{Names, key_path, scope_path};
 /// The number of warnings in the sentence about a proposal. Its details have the others.
 const MAX_REMARKS: usize = 3;
 
-/// Describes the proposals in a whole document that people should see.
+/// Describes the proposals in a whole document that admins should see.
 pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(Proposal<'p>, PendingProposal)> {
     let (document, names, fates) = (place.document(), &place.names, Fates::of(place.document()));
     let described = |proposal: Proposal<'p>| {
@@ -300,19 +300,27 @@ mod tests {
 
     #[test]
     fn overview_and_document_give_the_same_details() {
+        [false, true].into_iter().for_each(compare_overview_and_document);
+    }
+
+    fn compare_overview_and_document(has_rivals: bool) {
         let (mut tenant, mesh, names) = (TestDocument::tenant(2), TestDocument::mesh(), Names::default());
         let policy = |zone: &str| {
             let text = format!("permit (principal, action, resource) when {{ context.zone == {zone:?} }};");
             Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text })
         };
         let early = tenant.heads();
-        tenant.sign("cem", &policy("overtaken"));
+        if has_rivals {
+            tenant.sign("cem", &policy("overtaken"));
+        }
         let in_force = tenant.sign("ann", &policy("in force"));
         tenant.sign("bob", &Body::Endorse(in_force));
-        tenant.sign("ann", &policy("next"));
         let text = format!("{}\n{}", tenant.state().policies[&Scope::Tenant][0].text, permits::FOR_OWNERS);
         tenant.sign("ann", &Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text }));
-        tenant.sign_after("bob", &early, &policy("concurrent"));
+        if has_rivals {
+            tenant.sign("ann", &policy("next"));
+            tenant.sign_after("bob", &early, &policy("concurrent"));
+        }
         tenant.sign("ann", &Body::AddAdmin(person("dan")));
         let principal = key_of("eve").principal();
         tenant.sign(
@@ -321,14 +329,14 @@ mod tests {
         );
         let (part, mesh) = (overview::state(overview::of(tenant.state()), []), mesh.document.mesh().expect("a mesh"));
         let proposals = InboxExcerpt::of(&tenant.document).proposals;
-        assert!(proposals.len() >= 4);
+        assert!(proposals.len() >= 3);
         for proposal in proposals {
             let statement = CheckedStatement::from_bytes(&proposal.envelope).expect("valid");
             let whole = details(&tenant.document, &statement.id(), Some(mesh), &names);
             let shown = details_in_overview((&statement, &proposal.order), &part, mesh, &names);
             let is_everyday = ["effects", "outdated"].iter().all(|key| !whole.json.contains_key(*key));
             if whole.warnings.iter().any(|warning| matches!(warning, Warning::Rival { .. })) {
-                assert!(InboxExcerpt::limited(&tenant.document).is_err(), "nodes refer to the document");
+                assert!(has_rivals && InboxExcerpt::limited(&tenant.document).is_err(), "nodes refer to the document");
                 continue;
             }
             assert_eq!(shown.map(|shown| (shown.lines, shown.json)), is_everyday.then_some((whole.lines, whole.json)));

@@ -21,7 +21,7 @@ use crate::policy::permits;
 use crate::proposal::fate::{Fate, Fates};
 use crate::proposal::list::{Proposal, decisions_of};
 
-/// Everything that people should know before they sign.
+/// Everything that admins should know before they sign.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Assessment {

@@ -10,6 +10,12 @@ use crate::natural_order::natural_key;
 use crate::partial_state::PartialState;
 use crate::words::short;
 
+/// Returns the name under which a gateway gets a role for its clients.
+#[doc(hidden)]
+pub fn gateway_name(agent: &PrincipalId) -> String {
+    format!("gateway-{}", agent.short())
+}
+
 /// Names of principals, from documents.
 #[derive(Debug, Clone, Default)]
 pub struct Names(BTreeMap<PrincipalId, String>);

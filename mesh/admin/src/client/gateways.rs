@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use keymesh_advisor::names::gateway_name;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::fate::Fates;
 use keymesh_wire::body::{Body, ClientOperation, NewClient, NewRoles, Role, RoleRevocation, Scope};
@@ -93,11 +94,6 @@ pub(crate) fn is_writing(operation: &ClientOperation) -> bool {
     matches!(operation, ClientOperation::Write | ClientOperation::Destroy)
 }
 
-/// Returns the name of a role that was assigned for clients.
-pub(crate) fn role_name(agent: &PrincipalId) -> String {
-    format!("gateway-{}", agent.short())
-}
-
 /// Returns the statements that let the gateways of a client create keys, as far as they may not yet.
 pub fn assignments(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
     let scope = Scope::Keyring(client.keyring);
@@ -111,7 +107,7 @@ pub fn assignments(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
         })
     };
     let assignment = |agent: &PrincipalId| {
-        let (principal, name, roles) = (*agent, role_name(agent), vec![Role::KeyMaker]);
+        let (principal, name, roles) = (*agent, gateway_name(agent), vec![Role::KeyMaker]);
         Body::AssignRoles(NewRoles { principal, name, scope, roles, until: client.until })
     };
     let gateways = client.gateways.iter().filter(|agent| writes(client) && !has_role(agent));
@@ -156,7 +152,7 @@ pub fn removals(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
     let has_role = |agent: &PrincipalId| {
         let wanted = (*agent, Role::KeyMaker, scope);
         let mut roles = tenant.grants().iter().filter(|held| (held.principal, held.role, held.scope) == wanted);
-        roles.any(|held| held.name == role_name(agent))
+        roles.any(|held| held.name == gateway_name(agent))
     };
     let gateways = client.gateways.iter().filter(|agent| has_role(agent) && !serves_others(agent));
     let removal = |agent: &PrincipalId| RoleRevocation { principal: *agent, role: Role::KeyMaker, scope };

@@ -40,7 +40,8 @@ pub(super) fn for_fleet(
 ) -> Result<OwnersPermit, AdminError> {
     let (tenant, scope, line) = (part.tenant(), Scope::Keyring(new.keyring), permits::for_fleet(&new.name));
     let scopes_with = |test: &dyn Fn(&str) -> bool| policies_around(tenant, new, test);
-    let unchanged = |note: Option<String>| Ok(OwnersPermit { policy: None, warnings: Vec::from_iter(note) });
+    let unchanged =
+        |note: Option<String>| Ok(OwnersPermit { warnings: Vec::from_iter(note), ..OwnersPermit::default() });
     let path = scope_path(tenant, &scope);
     if is_shared(tenant, new) {
         return unchanged(Some(format!(
@@ -68,7 +69,7 @@ pub(super) fn for_fleet(
             "permit the fleet there instead of --shared, or pass --permit to let its members bypass the conditions",
         ));
     }
-    Ok(OwnersPermit { policy: Some(extend::with_permits(part, scope, &[line])?), warnings })
+    Ok(OwnersPermit { policy: Some(extend::with_permits(part, scope, &[line])?), warnings, has_wider_permits: false })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Gives an existing key to another owner, for example to the machine that got a disk or its snapshot.
 
-use keymesh_advisor::effects::warning_lines;
+use keymesh_advisor::effects::{Warning, warning_lines};
 use keymesh_advisor::words;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::state::TenantState;
@@ -43,7 +43,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     }
     let key = part.find_key(text)?;
     let (known, path) = (part.tenant().key(&key).expect("it was found"), key_path(part.tenant(), &key));
-    let (owner, OwnersPermit { policy, mut warnings }) = match next {
+    let (owner, OwnersPermit { policy, mut warnings, has_wider_permits }) = match next {
         Some(_) if known.state > KeyState::Suspended => {
             return Err(AdminError::usage(format!("key {path} is {}, so no machine gets it", state_word(known.state))));
         }
@@ -52,7 +52,7 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
             let owner = owner_of(excerpts::whole(part.tenant())?, &machine, next.launcher.as_deref(), known.keyring)?;
             (Some(owner), owners::ensure_permit(env, &mut part, known.keyring, next.permit)?)
         }
-        None => (None, OwnersPermit { policy: None, warnings: Vec::new() }),
+        None => (None, OwnersPermit::default()),
     };
     let previous = known.owner.as_deref().filter(|previous| Some(*previous) != owner.as_ref());
     let loses = previous.map(|previous| {
@@ -77,7 +77,11 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     for body in assignment.into_iter().chain(policy.map(Body::SetPolicy)) {
         changes.add(env, &body)?;
     }
-    let assessed = warning_lines(changes.warnings()).texts();
+    let caused = changes
+        .warnings()
+        .iter()
+        .filter(|warning| !has_wider_permits || !matches!(warning, Warning::OthersMayGet { .. }));
+    let assessed = warning_lines(&Vec::from_iter(caused.cloned())).texts();
     warnings.extend(assessed.clone());
     Ok(Draft::of(env, changes).warn(loses.into_iter().chain(assessed).collect()).then(move |env, changes| {
         let sent = changes.send(env, NodeSelection::All)?;

@@ -27,12 +27,14 @@ use crate::text::names::{key_path, scope_path};
 const FUTURE_KEY: KeyId = KeyId::from_bytes([0; 32]);
 
 /// The change that a keyring needs so that machines get the keys that they own.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct OwnersPermit {
     /// The policy to propose, unless one in force has a permit for owners.
     pub policy: Option<NewPolicy>,
     /// Lines for the user: about wider permits, and about conditions that apply.
     pub warnings: Vec<String>,
+    /// True if the warnings name permits that need no ownership.
+    pub(crate) has_wider_permits: bool,
 }
 
 /// Makes sure that a permit for owners covers a keyring. Call [`PartialTenant::fix_parents`] before signing the policy.
@@ -58,6 +60,7 @@ pub fn ensure_permit(
     });
     let explanation = explanation.ok_or_else(|| AdminError::not_found("keyring", &path, tenant.name.clone()))?;
     let mut warnings = Vec::from_iter(context.wider_permits(&explanation, &format!("the keys of {path}")));
+    let has_wider_permits = !warnings.is_empty();
     let written = permits::scopes_with_other_rules(tenant, &FUTURE_KEY);
     let permits = explanation.policies.iter().flat_map(|policy| &policy.rules).filter(|rule| rule.permits);
     let for_keyring = permits.filter(|rule| rule.false_conditions().all(|one| !one.text.starts_with("resource")));
@@ -70,7 +73,7 @@ pub fn ensure_permit(
     if is_written || has_permit(tenant, &scope) {
         let note = format!("note: the rules of {} decide whether owners get their keys", paths(tenant, &written));
         warnings.extend((!written.is_empty()).then_some(note));
-        return Ok(OwnersPermit { policy: None, warnings });
+        return Ok(OwnersPermit { policy: None, warnings, has_wider_permits });
     }
     if !written.is_empty() && !is_wanted {
         let what = format!("a person wrote the policy of {}, and it has no permit for owners", paths(tenant, &written));
@@ -78,7 +81,11 @@ pub fn ensure_permit(
             "add one that requires context.owns, or make an exception from its conditions in {path}: pass --permit"
         )));
     }
-    Ok(OwnersPermit { policy: Some(extend::with_permits(part, scope, &[FOR_OWNERS.to_owned()])?), warnings })
+    Ok(OwnersPermit {
+        policy: Some(extend::with_permits(part, scope, &[FOR_OWNERS.to_owned()])?),
+        warnings,
+        has_wider_permits,
+    })
 }
 
 /// Returns true if the permit for owners is in force in a place.

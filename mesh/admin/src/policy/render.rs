@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::policy::explain::{Change, Condition, Explanation, Fact, PolicyAnswer, PolicyExplanation, Rule};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::Scope;
@@ -60,13 +61,8 @@ impl EvaluationContext {
         // A scope can have equal policies.
         let mut named = BTreeSet::new();
         lines.retain(|line| named.insert(line.clone()));
-        (!lines.is_empty()).then(|| {
-            format!(
-                "WARNING: other machines may get {keys}, too, by {}; a permit that requires context.owns is only for a \
-                 key's owner",
-                list_words(&lines)
-            )
-        })
+        (!lines.is_empty())
+            .then(|| format!("WARNING: {}", Warning::OthersMayGet { key: keys.to_owned(), permits: lines }))
     }
 
     /// Describes the decision in one line.

@@ -22,6 +22,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng as _;
 
 use super::closed::ClosedChange;
+use crate::client::gateways;
 use crate::evidence::published::Cloud;
 use crate::fleet::test_fleet::{TestFleet, day, issuer, member};
 use crate::machine::permits::{FOR_OWNERS, for_one_owner};
@@ -371,6 +372,34 @@ fn a_newer_client_outdates_the_removal_of_its_gateways_role() {
     );
     scene.endorse(newer);
     assert!(Fate::of(&scene.document, &removal).outdated().is_some());
+}
+
+#[test]
+fn the_role_of_a_gateway_is_outdated_once_no_registration_needs_it() {
+    let mut start = Scene::new();
+    let moved = NewClient { gateways: vec![who("next")], ..start.client.clone() };
+    let assignment = gateways::assignments(start.document.tenant().expect("a tenant"), &moved).remove(0);
+    let [role, registration] = [assignment, Body::AddClient(moved)].map(|body| start.sign("ann", &body));
+    let can_act = |scene: &Scene| Fate::of(&scene.document, &role).can_act();
+    let mut registered = start.clone();
+    registered.endorse(registration);
+    let (revocation, withdrawal) = (start.denials().remove(2), Body::Withdraw(registration));
+    for (mut scene, end) in [(start.clone(), &revocation), (start, &withdrawal), (registered, &revocation)] {
+        assert!(can_act(&scene));
+        scene.sign("ann", end);
+        assert!(!can_act(&scene), "{end:?}");
+    }
+}
+
+#[test]
+fn the_approvers_of_an_assignment_see_the_permits_that_need_no_ownership() {
+    let mut scene = Scene::new();
+    let wide = scene.sign("ann", &policy(&format!("{WRITTEN}\npermit (principal, action, resource);")));
+    scene.endorse(wide);
+    let id = scene.sign("ann", &Body::SetOwner(OwnerChange { key: scene.key, owner: Some(Owner::of(&member("i-2"))) }));
+    for shown in scene.shown(id) {
+        assert!(shown.iter().any(|one| one.contains("other machines may get") && one.contains("line 2")), "{shown:?}");
+    }
 }
 
 #[test]

@@ -231,7 +231,7 @@ pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated, tenant: O
     let is_usage = outdated == Outdated::Overtaken || body.is_some_and(restores_admin);
     let what = format!("{id} was not endorsed: it {outdated}");
     let again = match body {
-        _ if matches!(outdated, Outdated::Fulfilled { .. }) => String::new(),
+        _ if matches!(outdated, Outdated::Fulfilled { .. } | Outdated::NoClient) => String::new(),
         body => format!(
             ", and repeats {} if that is still wanted",
             body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}{option}`"))
@@ -488,6 +488,8 @@ mod tests {
     use keymesh_wire::ids::{KeyId, KeyringId};
 
     use super::*;
+    use crate::proposal::rival_tests::{self, change, decide, policy};
+    use crate::session::connect::FetchedDocument;
     use crate::testing::document::{TestDocument, key_of, person};
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::sent;
@@ -552,6 +554,23 @@ mod tests {
         let fresh = tenant.sign("ann", &destruction);
         let is_warned = [stale, fresh].map(|id| matches!(warnings(&tenant, &id)[..], [Warning::Predates { .. }]));
         assert_eq!(is_warned, [true, false]);
+    }
+
+    #[test]
+    fn an_endorsement_that_crosses_another_decision_is_not_reported_as_effective() {
+        let mut tenant = rival_tests::tenant();
+        let (single, whole) = (tenant.sign("cem", &policy("permit")), change(&mut tenant, vec![policy("permit")]));
+        decide(&mut tenant, &policy("forbid"));
+        for (id, is_closed) in [(whole, true), (single, false)] {
+            tenant.sign("bob", &Body::Endorse(id));
+            tenant.make_block();
+            let held = FetchedDocument::unread(tenant.document.clone());
+            let sent = SubmitReport { statements: Vec::new(), delivery: Default::default(), unconfirmed: None, held };
+            let places = vec![PlaceEndorsements::of(String::new(), &sent, vec![(id, Map::new())])];
+            let report = EndorsementReport { places, ..EndorsementReport::default() };
+            let EndorsedProposal { effective, overridden, .. } = report.places[0].endorsed[0];
+            assert_eq!((effective, overridden, report.is_bad()), (false, !is_closed, is_closed));
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Proposals that wait while other decisions take effect.
 
 use keymesh_advisor::proposal::details;
-use keymesh_advisor::proposal::fate::Fate;
+use keymesh_advisor::proposal::fate::{Closed, Fate};
 use keymesh_entries::excerpts::inbox::InboxExcerpt;
 use keymesh_wire::body::*;
 use keymesh_wire::ids::{BlobHash, StatementId};
@@ -12,7 +12,7 @@ use crate::session::equal_proposal;
 use crate::testing::document::{TestDocument, person};
 use crate::text::names::Names;
 
-fn tenant() -> TestDocument {
+pub(super) fn tenant() -> TestDocument {
     let mut tenant = TestDocument::tenant(2);
     let adoption = tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
     complete(&mut tenant, adoption);
@@ -26,13 +26,13 @@ fn complete(tenant: &mut TestDocument, proposal: StatementId) {
     assert!(tenant.document.is_in_effect(&proposal));
 }
 
-fn decide(tenant: &mut TestDocument, body: &Body) {
+pub(super) fn decide(tenant: &mut TestDocument, body: &Body) {
     let proposal = tenant.sign("ann", body);
     complete(tenant, proposal);
 }
 
 /// Lets Ann propose a change.
-fn change(tenant: &mut TestDocument, mut steps: Vec<Body>) -> StatementId {
+pub(super) fn change(tenant: &mut TestDocument, mut steps: Vec<Body>) -> StatementId {
     steps.sort_by_key(Body::step_target);
     let mut last = tenant.document.blocks().last().expect("a block").proposal;
     let mut parents = [tenant.heads(), vec![last]].concat();
@@ -43,7 +43,7 @@ fn change(tenant: &mut TestDocument, mut steps: Vec<Body>) -> StatementId {
     tenant.sign_after("ann", &parents, &Body::ProposeChange(ChangeProposal::new(last, None)))
 }
 
-fn policy(effect: &str) -> Body {
+pub(super) fn policy(effect: &str) -> Body {
     Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text: format!("{effect} (principal, action, resource);") })
 }
 
@@ -111,6 +111,15 @@ fn an_agreed_rival_outdates_a_change_and_an_end_date_an_earlier_grant() {
     assert_eq!(waiting.map(|id| is_outdated(&tenant, id)), [false; 2]);
     tenant.sign("bob", &Body::Endorse(limited));
     assert_eq!(waiting.map(|id| is_outdated(&tenant, id)), [true; 2]);
+}
+
+#[test]
+fn a_restore_closes_a_change() {
+    let mut tenant = tenant();
+    let waiting = change(&mut tenant, vec![policy("permit")]);
+    let block = tenant.document.blocks().last().expect("a block").proposal;
+    decide(&mut tenant, &Body::Restore(Restore { block, nodes: vec![person("n1").principal], heads: None }));
+    assert_eq!(Fate::of(&tenant.document, &waiting), Fate::Closed(Closed::Restored));
 }
 
 #[test]

@@ -358,7 +358,7 @@ impl Env {
         self.add_warning(Warning { kind, message: message.to_string() }, |warning| self.progress(warning));
     }
 
-    /// Remembers a warning for scripts, while the command shows it to people in its own words.
+    /// Remembers a warning for scripts, while the command shows it in its own words.
     pub(crate) fn note_warning(&self, kind: WarningKind, message: impl fmt::Display) {
         self.add_warning(Warning { kind, message: message.to_string() }, |_| ());
     }

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_document_is_told_only_the_rules_that_it_lacks() {
+    fn only_the_missing_rules_of_each_document_are_listed() {
         assert!(describe(None, &[("acme", LEVEL)]).is_empty());
         let lines = describe(Some(Level(5)), &[("acme", Level(5)), ("lab", Level(4))]);
         let lacking = |rule: &str| {

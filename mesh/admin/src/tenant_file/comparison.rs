@@ -12,6 +12,7 @@ use super::origins;
 use super::proposals::{self, Obsolete, OtherProposal, ProposalState};
 use super::read::TenantFile;
 use super::setup::Present;
+use super::team_files;
 use crate::change::{self, Change};
 use crate::error::AdminError;
 use crate::session::change_set::BaseState as _;
@@ -41,6 +42,9 @@ impl Comparison {
 
     pub(super) fn of(env: &Env, file: &TenantFile, mut present: Present, extras: Extras) -> Result<Self, AdminError> {
         let wanted = file.for_tenant(env, &mut present)?;
+        if extras == Extras::Prune {
+            team_files::warn_of_pruning(env, &wanted, &present);
+        }
         let steps = difference::between(&wanted, &present, extras, env.now());
         let draft = Draft::of(&mut present, &steps.iter().collect::<Vec<_>>(), env.signer()?.principal(), env.now());
         let partial_file = file.unscoped_path().filter(|_| matches!(extras, Extras::Keep)).map(Path::to_owned);

@@ -17,7 +17,6 @@ use similar::{ChangeTag, TextDiff};
 use super::operation::{Operation, Source};
 use super::read::Wanted;
 use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, contains};
-use super::team_files;
 use crate::error::ErrorKind;
 use crate::evidence::hex;
 use crate::machine::permits;
@@ -351,11 +350,7 @@ impl<'a> Comparison<'a> {
     fn extras(&mut self) {
         let (wanted, present) = self.setups();
         let (scope, shown) = (&self.wanted.scope, self.present);
-        let mut others = team_files::known(self.wanted, shown);
-        for path in others.difference(&self.wanted.except) {
-            self.keep(format!("everything in {path}"), "another file has this scope");
-        }
-        others.extend(self.wanted.except.iter().cloned());
+        let others = &self.wanted.except;
         let is_own = |path: &str| contains(scope, path) && !others.iter().any(|other| contains(other, path));
         let is_managed = |path: &str| is_own(path) && shown.shows(path);
         for path in present.clients.keys().filter(|path| !wanted.clients.contains_key(*path) && is_managed(path)) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::names::gateway_name;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::is_renewal;
 use keymesh_wire::body::{Body, CustodyClass, EvidenceKind, EvidenceRoot, FleetCloud, Issuer, NewFleet, Role, Scope};
@@ -225,7 +226,7 @@ impl Setup {
                 && client.gateways.contains(holder)
                 && client.operations.iter().any(gateways::is_writing)
         };
-        *role == Role::KeyMaker && holding.name == gateways::role_name(holder) && self.clients.iter().any(needs_it)
+        *role == Role::KeyMaker && holding.name == gateway_name(holder) && self.clients.iter().any(needs_it)
     }
 
     pub(super) fn has_scope(&self, path: &str) -> bool {

@@ -1,4 +1,4 @@
-//! The scopes inside a file's own that other files describe. `--prune` removes nothing there.
+//! The scopes inside a file's own that other files describe. `--prune` spares those that `except` names.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,26 @@ use super::proposals::is_in_scope;
 use super::read::Wanted;
 use super::setup::{Present, Setup, contains};
 use crate::session::change_set::BaseState as _;
+use crate::session::env::Env;
 use crate::text::names::scope_path;
+use crate::warning::WarningKind;
 
-/// Returns the scopes for which admins have approved a separate file, and in which this one has never had rights. Otherwise, deleting
-/// a team from this file would leave its rights in place.
-pub(super) fn known(wanted: &Wanted, present: &Present) -> BTreeSet<String> {
+/// Warns of each scope that has rights, seems to belong to another file, and is missing in `except`.
+pub(super) fn warn_of_pruning(env: &Env, wanted: &Wanted, present: &Present) {
+    let is_pruned = |path: &&String| {
+        entry_in(&present.setup, path).is_some() && !wanted.except.iter().any(|other| contains(other, path))
+    };
+    for path in likely(wanted, present).iter().filter(is_pruned) {
+        let warning = format!(
+            "{path} seems to have a file of its own, but --prune also applies there; to keep its rights, add it to `except` in this file"
+        );
+        env.warn(WarningKind::LostAccess, warning);
+    }
+}
+
+/// Returns the scopes of other files' changes, if this file has never had rights there. Any proposer can name a scope, so the result
+/// must not keep a right.
+fn likely(wanted: &Wanted, present: &Present) -> BTreeSet<String> {
     let Some((document, tenant)) = present.part.whole_document().zip(present.tenant().whole()) else {
         return BTreeSet::new();
     };

@@ -109,7 +109,7 @@ fn pruning_leaves_out_the_scopes_of_other_files() {
 #[test]
 fn a_gateways_role_without_a_client_is_exported_and_pruned() {
     let ((mut tenant, scope), principal) = (tenant(), key_of("gw").principal());
-    let name = crate::client::gateways::role_name(&principal);
+    let name = keymesh_advisor::names::gateway_name(&principal);
     decide(
         &mut tenant,
         &Body::AssignRoles(NewRoles { principal, name, scope, roles: vec![Role::KeyMaker], until: None }),

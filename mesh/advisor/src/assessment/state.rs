@@ -12,7 +12,7 @@ use keymesh_mesh::policy::{Policy, PolicyRequest, evaluate};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::{PolicyCache, TenantView, with_request};
-use keymesh_wire::body::{Body, EvidenceRoot, InstanceFacts, KeyState, NewPolicy, Owner, OwnerChange, Quota};
+use keymesh_wire::body::{Body, EvidenceRoot, InstanceFacts, KeyState, NewPolicy, Owner, OwnerChange, Quota, Scope};
 use keymesh_wire::ids::{BlobHash, KeyId};
 use keymesh_wire::time::WallTime;
 
@@ -20,12 +20,15 @@ use crate::effects::Warning;
 use crate::partial_state::PartialState;
 use crate::paths::{key_path, scope_path};
 use crate::policy::NamedValues;
+use crate::policy::explain::Explainer;
 use crate::policy::permits::{self, Grantee, StandardPermit};
 use crate::policy::review::other_facts;
 use crate::published_roots::{has_subject, source_of};
 
 /// More approvals than a policy can sensibly require.
 const MANY_APPROVALS: usize = 32;
+/// The number of permits that a warning names.
+const MAX_PERMITS: usize = 3;
 
 pub(super) fn warnings(
     state: &Arc<DocumentState>,
@@ -49,6 +52,9 @@ pub(super) fn warnings(
                 let previous = present.filter(|owner| Some(*owner) != new.owner.as_ref());
                 warnings
                     .extend(previous.and_then(|previous| of_previous_owner(view.as_ref()?, &new.key, previous, now)));
+                if may_have_wider_permits(tenant, &new.key, decisions) {
+                    warnings.extend(view.as_ref().and_then(|view| of_wider_permits(view, new, now)));
+                }
                 warnings.extend(of_loans(tenant, new, now));
             }
             _ => {}
@@ -148,6 +154,27 @@ fn of_previous_owner(view: &TenantView, key: &KeyId, previous: &Owner, now: Wall
     });
     is_permitted?
         .then(|| Warning::PreviousOwnerKeepsKey { key: key_path(tenant, key), instance: previous.instance.clone() })
+}
+
+/// Returns true if a key's policies have more than the permit for owners, and these decisions leave them as they are.
+fn may_have_wider_permits(tenant: &TenantState, key: &KeyId, decisions: &[Body]) -> bool {
+    let covers = |scope: &Scope| tenant.covers(scope, &tenant.place_of_key(key));
+    let mut heads = tenant.policies.iter().filter(|(scope, _)| covers(scope)).flat_map(|(_, heads)| heads);
+    heads.any(|head| head.text.trim() != permits::FOR_OWNERS)
+        && !decisions.iter().any(|body| matches!(body, Body::SetPolicy(new) if covers(&new.scope)))
+}
+
+/// Warns of the permits that give a key to machines other than its new owner.
+fn of_wider_permits(view: &TenantView, new: &OwnerChange, now: WallTime) -> Option<Warning> {
+    let (tenant, owner, target) = (view.tenant(), new.owner.as_ref()?, view.target(&new.key)?);
+    let explainer = Explainer::new(tenant.policies.values().flatten().map(|head| (head.statement, head.text.clone())));
+    let facts = expected_facts(&owner.instance, &owner.launcher, now);
+    let explanation =
+        with_request(tenant, &new.key, &facts, now, |request| explainer.explain(&view.heads_for(&target), request))?;
+    let places: BTreeSet<_> = explanation.wider_permits().map(|(policy, rule)| (policy.scope, rule.line)).collect();
+    let words = |(scope, line)| format!("line {line} of the policy of {}", scope_path(tenant, &scope));
+    let permits: Vec<String> = places.into_iter().take(MAX_PERMITS).map(words).collect();
+    (!permits.is_empty()).then(|| Warning::OthersMayGet { key: key_path(tenant, &new.key), permits })
 }
 
 fn of_loans(tenant: &TenantState, new: &OwnerChange, now: WallTime) -> Vec<Warning> {

@@ -12,7 +12,7 @@ use super::{Condition, Finding, Subject};
 #[non_exhaustive]
 pub struct DescribedRule {
     pub rule: Rule,
-    /// What is true once the rule applies.
+    /// The guarantee that the rule gives.
     pub sentence: &'static str,
     /// False if it changes only tenants.
     pub concerns_mesh: bool,

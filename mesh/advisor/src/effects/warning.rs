@@ -9,7 +9,7 @@ use super::Affected;
 use crate::fleets::Obstacle;
 use crate::policy::review::Finding;
 
-/// A consequence of a decision that people may not expect. Scopes, keys and clients are named by their paths.
+/// A consequence of a decision that admins may not expect. Scopes, keys and clients are named by their paths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -109,7 +109,7 @@ pub enum Warning {
         scope: String,
         machines: Vec<String>,
     },
-    /// New permits lack the conditions of the permits that people wrote in these scopes.
+    /// New permits lack the conditions of the handwritten permits in these scopes.
     Bypass {
         policies: Vec<String>,
         exempted: Vec<String>,
@@ -132,6 +132,11 @@ pub enum Warning {
         key: String,
         instance: String,
     },
+    /// These permits do not require ownership, so an assignment does not keep other machines from the key.
+    OthersMayGet {
+        key: String,
+        permits: Vec<String>,
+    },
     /// A borrower keeps a key that gets another owner.
     LoanStays {
         key: String,
@@ -149,7 +154,7 @@ pub enum Warning {
         proposal: StatementId,
         what: String,
     },
-    /// Later files of these people do not ask for the change.
+    /// Later files of these signers do not ask for the change.
     Abandoned {
         by: Vec<String>,
     },

@@ -164,6 +164,11 @@ impl fmt::Display for Warning {
                 "a permit lets {instance} get {key} without owning it. To end that, change the permit (keymesh policy show), or \
                  revoke the machine, which then gets none of its keys"
             ),
+            Self::OthersMayGet { key, permits } => write!(
+                f,
+                "other machines may get {key}, too, by {}; a permit that requires context.owns is only for a key's owner",
+                list_words(permits)
+            ),
             Self::LoanStays { key, instance, until } => {
                 write!(f, "{instance} has borrowed {key}, and that loan continues until {}", moment(*until))
             }

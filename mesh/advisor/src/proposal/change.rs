@@ -28,7 +28,7 @@ pub(super) struct Step {
     form: Form,
 }
 
-/// How much of a step a reader has to see.
+/// The level of detail that a step needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     Details,

@@ -21,8 +21,9 @@ use serde::Serialize;
 pub use self::in_effect::{contradicts, holds};
 use super::list::{Proposal, as_steps, decisions_of};
 use super::objects::{Object, touched};
+use crate::names::gateway_name;
 
-/// The time for which nodes count a signature.
+/// The time for which nodes count a signature. The test of fates compares it with the core.
 const SIGNATURE_LIFE: Millis = Millis::seconds(30 * 24 * 3600);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +67,8 @@ pub enum Outdated {
     Fulfilled {
         by: StatementId,
     },
+    /// It gives a gateway a role for a registration that can no longer act.
+    NoClient,
     Expired,
 }
 
@@ -195,6 +198,9 @@ impl<'d> Fates<'d> {
         if self.has_expired(index) && body.waits_for_block() {
             return Some(Outdated::Expired);
         }
+        if self.has_lost_its_clients(index) {
+            return Some(Outdated::NoClient);
+        }
         let unseen_rival = |decision: usize| {
             self.relied_on_by(decision).find(|other| {
                 (authority.is_effective(*other) || authority.is_agreed(*other))
@@ -216,6 +222,16 @@ impl<'d> Fates<'d> {
             let by = self.with_same_target(decision).find(closes).or_else(|| unseen_rival(decision))?;
             Some(Outdated::StepChanged { step, by: self.name(by), kind: self.kind(by) })
         })
+    }
+
+    /// Returns true for a gateway's role that was proposed with a registration, if no present or waiting one needs it.
+    fn has_lost_its_clients(&self, index: usize) -> bool {
+        let Some(body @ Body::AssignRoles(new)) = self.statement(index).body() else { return false };
+        let registrations = || self.writers_of(body.targets().into_iter().map(Object::Need).collect());
+        let is_alive = |one| holds(self.document, self.statement(one)) || self.fate(&self.name(one)).can_act();
+        new.name == gateway_name(&new.principal)
+            && registrations().any(|one| self.precedes(index, one))
+            && !registrations().any(is_alive)
     }
 
     /// Returns the change that has done all that a single proposal asks for.
@@ -363,7 +379,7 @@ impl<'d> Fates<'d> {
         &self.document.graph().entries()[index].statement
     }
 
-    /// Returns the id by which people know a decision.
+    /// Returns the id of a decision, or of its change.
     fn name(&self, index: usize) -> StatementId {
         let id = self.statement(index).id();
         self.document.change_with(&id).unwrap_or(id)

@@ -54,7 +54,7 @@ impl<'d> Proposal<'d> {
         equal.map(|index| graph.entries().id(*index)).collect()
     }
 
-    /// Returns the people whose later files do not ask for this change. A [mark](abandonment) ends when its author signs the change.
+    /// Returns the signers whose later files do not ask for this change. A [mark](abandonment) ends when its author signs the change.
     pub fn abandoned_by(&self) -> Vec<PrincipalId> {
         let (graph, authority) = (self.document.graph(), self.document.authority());
         let marks: Vec<Body> = self.equal_changes().iter().map(abandonment).collect();

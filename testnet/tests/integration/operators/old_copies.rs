@@ -62,6 +62,8 @@ fn a_reshare_cannot_be_endorsed_after_a_refresh_has_taken_its_epoch() {
     run(&admin, &["root", "reshare", "--to", "3 of n1 n2 n3", "--yes"], 0);
     run(&admin, &["root", "refresh", "--wait"], 0);
     let inbox = json(&bob, &["inbox"]);
+    let text = mesh.net.text_cli_as("bob").run(["--tenant", "acme", "inbox"]).expect("runs");
+    assert!(String::from_utf8_lossy(&text.stdout).contains("NO EFFECT"), "{}", text.failed());
     let answer = bob.run(["endorse", inbox["proposals"][0]["statement"].as_str().expect("an id")]).expect("runs");
     assert!(!answer.succeeded() && answer.stderr.contains("would move no share"), "{}", answer.failed());
 }

@@ -100,7 +100,7 @@ pub struct ChangeEntries {
 #[derive(Debug, Serialize)]
 pub struct ChangeEntry {
     pub statement: StatementId,
-    /// For a step, the id by which admins know its change.
+    /// For a step, the id of its change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub step_of: Option<StatementId>,
     /// The time of signing, by the author's clock.

@@ -1,5 +1,6 @@
 //! The changes of rights and policies that a new machine needs.
 
+use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::evidence::join;
@@ -212,6 +213,7 @@ impl Needs {
             part.fix_parents(&signer)?;
         }
         let mut changes = ChangeSet::on_part(env, part)?;
+        changes.leave_to_command(|warning| matches!(warning, Warning::OthersMayGet { .. }));
         if !revoked.is_empty() {
             notes.extend(revoke::add_agents(env, &mut changes, &revoked, "the machine was reinstalled")?);
         }

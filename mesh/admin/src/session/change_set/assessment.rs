@@ -40,7 +40,7 @@ impl<G: BaseState> ChangeSet<G> {
         case.assess(env.now()).all_warnings()
     }
 
-    /// Passes warnings to people and to scripts.
+    /// Passes warnings to the user and to scripts.
     pub(super) fn warn(&mut self, env: &Env, warnings: Vec<Warning>) {
         for same in warnings.chunk_by(|one, next| discriminant(one) == discriminant(next)) {
             let more = (same.len() > MAX_SHOWN)
@@ -62,6 +62,7 @@ fn kind_of(warning: &Warning) -> WarningKind {
         | Warning::ForbidRemoved { .. }
         | Warning::ForeignCertificate { .. }
         | Warning::LoanStays { .. }
+        | Warning::OthersMayGet { .. }
         | Warning::PreviousOwnerKeepsKey { .. }
         | Warning::SignatureRevives { .. }
         | Warning::TokenRule { .. } => WarningKind::WiderAccess,

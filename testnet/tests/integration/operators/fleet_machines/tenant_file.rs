@@ -223,9 +223,13 @@ fn approvers_see_that_a_later_file_has_abandoned_a_change() {
     assert_eq!(scene.apply("admin", "new.toml --prune", 1, "waits-for-admins"), ["quota of shop", "policy of shop"]);
     assert_eq!(scene.applied("admin", "new.toml --prune --check", 1)["other_proposals"], Value::Null);
 
-    // The tenant's own file leaves the team alone.
-    scene.write("tenant.toml", "version = 1\ntenant = 'acme'");
-    assert!(!scene.apply("admin", "tenant.toml --prune --check", 7, "differs").contains(&"policy of shop".to_owned()));
+    // Any proposer can claim that a team has a file. So only `except` keeps its rights, and the claim only causes a warning.
+    for (except, is_pruned) in [("", true), ("except = ['shop']", false)] {
+        scene.write("tenant.toml", &format!("version = 1\ntenant = 'acme'\n{except}"));
+        let steps = scene.apply("admin", "tenant.toml --prune --check", 7, "differs");
+        let warnings = scene.applied("admin", "tenant.toml --prune --check", 7)["command_warnings"].to_string();
+        assert_eq!([steps.contains(&"policy of shop".to_owned()), warnings.contains("`except`")], [is_pruned; 2]);
+    }
 }
 
 #[test]
@@ -282,6 +286,17 @@ fn a_renamed_issuer_stays_until_its_successor_is_in_effect() {
     scene.apply("admin", "old.toml --prune", 7, "in-effect");
     scene.apply("bob", "old.toml --prune", 0, "in-effect");
     assert_eq!(issuers(), ["old"], "a revert brings it back");
+
+    // A waiting rotation does not undo the distrust of its issuer.
+    scene.write("old.toml", &file("old").replace("/keys", "/next"));
+    scene.applied("admin", "old.toml", 7);
+    let rotation = scene.admin("pending")["pending"][0]["statement"].clone();
+    let trusted = scene.admin("evidence list")["evidence"].take();
+    let issuer =
+        trusted.as_array().expect("a list").iter().find(|one| one["kind"] == "oidc-token").expect("the issuer");
+    scene.admin(&format!("evidence distrust {}", text(&issuer["sha256"])));
+    scene.typed("bob", &format!("endorse {}", text(&rotation)), "y\n", 1, "was not endorsed");
+    assert!(issuers().is_empty());
 }
 
 #[test]
