@@ -47,7 +47,7 @@ impl LoadedParts {
 
 /// Keeps other modules from calling the trait's function.
 mod sealed {
-    use super::{Debug, LoadedParts, TenantState};
+    use super::{Arc, Debug, LoadedParts, TenantState};
 
     pub trait Source: Debug + Send + Sync {
         fn content(&self, _: Private) -> Content<'_>;
@@ -63,6 +63,19 @@ mod sealed {
     }
 
     impl Source for TenantState {
+        fn content(&self, _: Private) -> Content<'_> {
+            Content::Whole(self)
+        }
+    }
+
+    // Rust does not look through a pointer when it converts to a trait object.
+    impl Source for Arc<TenantState> {
+        fn content(&self, _: Private) -> Content<'_> {
+            Content::Whole(self)
+        }
+    }
+
+    impl Source for Box<TenantState> {
         fn content(&self, _: Private) -> Content<'_> {
             Content::Whole(self)
         }
@@ -251,5 +264,7 @@ mod tests {
         assert_eq!((whole.whole(), whole.to_shared().whole()), (Some(&state), Some(&state)));
         assert_eq!((part.whole(), part.to_shared().whole()), (None, None));
         assert_eq!(part.name(), "acme");
+        let pointers: [&PartialState; 2] = [&Arc::new(state.clone()), &Box::new(state.clone())];
+        assert_eq!(pointers.map(PartialState::whole), [Some(&state); 2]);
     }
 }
