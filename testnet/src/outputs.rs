@@ -1,8 +1,10 @@
-//! The output of a release's commands that scripts rely on: exit statuses, and the keys and types of their JSON.
+//! The output of a release's commands that scripts rely on: exit statuses, the keys and types of their JSON, and its
+//! kinds, states and codes.
 //!
 //! `keymesh-testnet outputs` records it with a release's own programs on that release's stored mesh. Tests replay the
 //! recording with today's programs. These may add output, but must not remove or change any.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
@@ -26,7 +28,13 @@ pub struct Output {
     /// The JSON on standard output, with each value replaced by the name of its type; null if there was none.
     #[serde(default)]
     pub json: Value,
+    /// The values of [`SELECTORS`] in the result or the error, each as `PLACE=VALUE`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    selectors: BTreeSet<String>,
 }
+
+/// The keys whose values scripts compare with constants.
+const SELECTORS: [&str; 3] = ["kind", "state", "code"];
 
 /// Reads a recording or a list of command lines.
 ///
@@ -71,7 +79,22 @@ fn run(binaries: &Binaries, mesh: &StoredMesh, line: &[String]) -> Result<Output
     let inside = ["-C".as_ref(), mesh.folder.as_os_str(), program.as_os_str()];
     let tool = Tool::new(Path::new("env"), &mesh.folder.join("commands.log")).with(inside).with(options);
     let answer = tool.run(line.iter().skip(1))?;
-    Ok(Output { line: line.to_owned(), status: answer.status, json: types(&answer.printed().value) })
+    let result = answer.printed().value;
+    let selectors = &selectors(&result, "") | &selectors(&answer.error(), "error");
+    Ok(Output { line: line.to_owned(), status: answer.status, json: types(&result), selectors })
+}
+
+fn selectors(value: &Value, place: &str) -> BTreeSet<String> {
+    match value {
+        Value::Array(all) => all.iter().flat_map(|one| selectors(one, &format!("{place}[]"))).collect(),
+        Value::Object(fields) => {
+            fields.iter().flat_map(|(name, one)| selectors(one, &format!("{place}/{name}"))).collect()
+        }
+        Value::String(text) if place.rsplit('/').next().is_some_and(|key| SELECTORS.contains(&key)) => {
+            [format!("{place}={text}")].into()
+        }
+        _ => BTreeSet::new(),
+    }
 }
 
 /// Replaces strings, numbers and booleans by the names of their types, and removes duplicates from arrays.
@@ -102,11 +125,17 @@ impl Output {
         if self.status != today.status {
             return Some(format!("the exit status was {:?} and is {:?}", self.status, today.status));
         }
-        missing(&self.json, &today.json, "")
+        let lost = self.selectors.difference(&today.selectors).next();
+        // The oldest recordings have no selectors.
+        let added = today.selectors.difference(&self.selectors).filter(|_| !self.selectors.is_empty());
+        let with_new_kinds = Vec::from_iter(added.filter_map(|added| Some(added.split_once("[]/kind=")?.0)));
+        missing(&self.json, &today.json, "", &with_new_kinds)
+            .or(lost.map(|lost| format!("{lost} is not among {:?}", today.selectors)))
     }
 }
 
-fn missing(before: &Value, today: &Value, place: &str) -> Option<String> {
+fn missing(before: &Value, today: &Value, place: &str, with_new_kinds: &[&str]) -> Option<String> {
+    let missing = |before, today, place: &str| missing(before, today, place, with_new_kinds);
     match (before, today) {
         // Optional values may be absent at times.
         (Value::Null, _) | (_, Value::Null) if !place.is_empty() => None,
@@ -120,6 +149,16 @@ fn missing(before: &Value, today: &Value, place: &str) -> Option<String> {
             }
         }),
         (Value::Array(before), Value::Array(today)) if before.is_empty() || today.is_empty() => None,
+        // Scripts select by kind, so a new kind may have other keys.
+        (Value::Array(before), Value::Array(today)) if with_new_kinds.contains(&place) => {
+            before.iter().find_map(|before| {
+                today
+                    .iter()
+                    .map(|today| missing(before, today, &format!("{place}[]")))
+                    .min_by_key(Option::is_some)
+                    .flatten()
+            })
+        }
         // Scripts must know every type of element that today's output contains.
         (Value::Array(before), Value::Array(today)) => today.iter().find_map(|today| {
             let found = before.iter().map(|before| missing(before, today, &format!("{place}[]")));
@@ -135,7 +174,14 @@ mod tests {
     use super::*;
 
     fn output(status: i32, json: &Value) -> Output {
-        Output { line: Vec::new(), status: Some(status), json: types(json) }
+        Output { line: Vec::new(), status: Some(status), json: types(json), selectors: selectors(json, "") }
+    }
+
+    #[test]
+    fn a_kind_may_be_added_but_not_replaced() {
+        let list = |kinds: &[&str]| output(0, &kinds.iter().map(|kind| json!({"kind": kind, &kind[..1]: 1})).collect());
+        assert_eq!(list(&["grant"]).missing_in(&list(&["change", "grant"])), None);
+        assert!(list(&["grant"]).missing_in(&list(&["gift"])).is_some_and(|lost| lost.contains("[]/kind=grant")));
     }
 
     #[test]
