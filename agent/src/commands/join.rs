@@ -165,8 +165,8 @@ fn check(common: &Common, source: &Source, join: &Join) -> Result<(), Failure> {
 fn attempt(common: &Common, source: &Source, join: &Join) -> CommandResult {
     let Some(target) = join.target() else { return set_up(common, source, &join.evidence, Need::Enrolment) };
     Cryptsetup::find()?.check()?;
-    let enrolled = set_up(common, source, &join.evidence, Need::Disk);
-    let Report { mut text, mut json, mut warnings, .. } =
+    let enrolled = configure_and_enrol(common, source, &join.evidence, Need::Disk);
+    let Enrolment { report: Report { mut text, mut json, mut warnings, .. }, failed_renewal } =
         enrolled.map_err(|failure| target.show_to_mesh(common, failure))?;
     let (file, admission) = source.parse()?;
     let wait = common.wait.map_or(enrol::WAIT, |span| Duration::from_millis(span.0));
@@ -175,7 +175,14 @@ fn attempt(common: &Common, source: &Source, join: &Join) -> CommandResult {
         // The mesh knows nothing about a refusal to format the disk.
         let failure =
             if failure.code.is_some() { with_advice(failure, common, &file, admission.fleet()) } else { failure };
-        Failure { text: format!("the machine is enrolled, but its disk is not ready: {}", failure.text), ..failure }
+        let text = match failed_renewal {
+            Some(why) => format!(
+                "the machine cannot renew its membership: {}\nIts disk is not ready: {}",
+                why.text, failure.text
+            ),
+            None => format!("the machine is enrolled, but its disk is not ready: {}", failure.text),
+        };
+        Failure { text, ..failure }
     })?;
     text = format!("{text}\n{}", volume.text.trim_end());
     if join.mount.is_none() {
@@ -205,8 +212,23 @@ pub(super) enum Need {
     Disk,
 }
 
+struct Enrolment {
+    report: Report,
+    /// Set if the machine joined earlier, but may no longer be a member.
+    failed_renewal: Option<Failure>,
+}
+
 /// Writes the configuration, creates the agent's key, and enrols the machine.
 pub(super) fn set_up(common: &Common, source: &Source, evidence: &JoinEvidence, need: Need) -> CommandResult {
+    configure_and_enrol(common, source, evidence, need).map(|enrolment| enrolment.report)
+}
+
+fn configure_and_enrol(
+    common: &Common,
+    source: &Source,
+    evidence: &JoinEvidence,
+    need: Need,
+) -> Result<Enrolment, Failure> {
     let ((file, admission), config) = (source.parse()?, common.config_path());
     let _lock = configuration::lock(config)?;
     let mut warnings = configuration::configure(common, config, &file)?;
@@ -217,7 +239,8 @@ pub(super) fn set_up(common: &Common, source: &Source, evidence: &JoinEvidence, 
     }
     let fleet = admission.fleet();
     let enrolled = enrol(common, evidence, &file, admission, need);
-    let enrolled = enrolled.map_err(|failure| with_advice(failure, common, &file, fleet))?;
+    let Enrolment { report: enrolled, failed_renewal } =
+        enrolled.map_err(|failure| with_advice(failure, common, &file, fleet))?;
     warnings.extend(enrolled.warnings);
     if Fleet::of(&settings).is_some() && !service::is_running(&settings) {
         warnings.push(service::absence().to_string());
@@ -225,15 +248,22 @@ pub(super) fn set_up(common: &Common, source: &Source, evidence: &JoinEvidence, 
     warnings.dedup();
     let json =
         json!({"config": path_json(config), "enrolment": enrolled.json, "key": file.key.as_ref().map(|key| key.id)});
-    Ok(Report::new(format!("{}\n  config       {}", enrolled.text, path(config)), json, warnings))
+    let report = Report::new(format!("{}\n  config       {}", enrolled.text, path(config)), json, warnings);
+    Ok(Enrolment { report, failed_renewal })
 }
 
 /// Enrols the machine. Only then records the fleet and the keyring, so that a wrong file cannot replace them.
-fn enrol(common: &Common, evidence: &JoinEvidence, file: &JoinFile, admission: Admission, need: Need) -> CommandResult {
+fn enrol(
+    common: &Common,
+    evidence: &JoinEvidence,
+    file: &JoinFile,
+    admission: Admission,
+    need: Need,
+) -> Result<Enrolment, Failure> {
     let settings = Settings::read(common)?;
     let warn = || doctor::before_joining(&settings).iter().for_each(|fault| print_stderr(&format!("warning: {fault}")));
     let before = Joined::read(&settings).unwrap_or_default();
-    let mut joined = before.clone();
+    let (mut joined, mut failed_renewal) = (before.clone(), None);
     let report = match admission {
         Admission::Ticket(ticket) => {
             warn();
@@ -258,6 +288,7 @@ fn enrol(common: &Common, evidence: &JoinEvidence, file: &JoinFile, admission: A
                             || failure.status != Status::Refused && super::fleet::lasts(&settings)) =>
                 {
                     let (name, warning) = (&fleet.named.name, fleet.not_renewed(&failure));
+                    failed_renewal = Some(failure);
                     Report::new(
                         format!("this machine joined fleet {name} earlier"),
                         json!({ "fleet": name }),
@@ -280,7 +311,7 @@ fn enrol(common: &Common, evidence: &JoinEvidence, file: &JoinFile, admission: A
     if joined.fleet.is_some() && (before.fleet.is_none() || !service::is_running(&settings)) {
         service::start(common, &settings);
     }
-    Ok(report)
+    Ok(Enrolment { report, failed_renewal })
 }
 
 /// Adds to a refusal of the mesh what an admin can do. `fleet` is the machine's fleet, as `keymesh why` accepts it.

@@ -167,6 +167,7 @@ fn disks_get_separate_keys_and_are_never_overwritten() {
     scene.admin("fleet revoke web --reason test");
     fails(&heir, TEST, "refused");
     fails(&heir, "renew", "revoked");
+    fails(&heir, &scene.join("data.img"), r#""error":"the machine cannot renew"#);
 }
 
 #[test]
