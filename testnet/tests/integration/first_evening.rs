@@ -69,11 +69,11 @@ fn script_of(step: &Value, number: usize) -> String {
         let command = command.as_str().expect("a command");
         let command = command
             .replace(" --passphrase", "")
-            .replace("=who_…", "=admin-2.key")
+            .replace("=who_…", "=bob.key")
             .replace("keymesh approve", "keymesh endorse $(proposals)")
             .replace(
-                "join mesh.invitation --as admin-2.key",
-                "join mesh.invitation --as admin-2.key; keymesh endorse $(proposals)",
+                "join mesh.invitation --as bob.key",
+                "join mesh.invitation --as bob.key; keymesh endorse $(proposals)",
             )
             .replace("keymesh root holders", "keymesh root status --wait; keymesh root holders")
             .replace("keymesh apply tenant.toml", "keymesh machine add first")
@@ -104,9 +104,7 @@ fn the_steps_of_a_plan_for_one_cloud_work_in_order() {
     let checks = "keymesh --json status; keymesh --json tenant trust-report";
     let said = manual::run(42, &format!("{PEOPLE}{steps}{checks}"));
     let said: String = said.split_whitespace().collect();
-    for expected in
-        [r#""one-provider""#, r#""accepted_by":["admin-1","admin-2"]"#, r#""providers_that_open_alone":["aws"]"#]
-    {
+    for expected in [r#""one-provider""#, r#""accepted_by":["ann","bob"]"#, r#""providers_that_open_alone":["aws"]"#] {
         assert!(said.contains(expected), "{expected} is missing in {said}");
     }
 }

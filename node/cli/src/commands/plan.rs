@@ -3,6 +3,7 @@
 mod answers_file;
 mod continuous_backups;
 mod node_step;
+mod persons;
 mod questions;
 mod steps;
 mod tenant_file;
@@ -22,6 +23,7 @@ use keymesh_wire::printable::shell_word;
 use serde_json::json;
 
 use self::continuous_backups::Buckets;
+use self::persons::Persons;
 use self::tenant_file::Cloud;
 use self::user_data::UserData;
 use crate::output::Output;
@@ -58,10 +60,10 @@ pub struct Wanted {
 /// Plans the mesh, or prints an example of the answers.
 pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
     if wanted.example {
-        let text = answers_file::render(&answers_file::example());
+        let text = answers_file::render(&answers_file::example(), &Persons::default());
         return Ok(Output::new(text.clone(), json!({ "answers": text })));
     }
-    let (plan, out) = match &wanted.answers {
+    let ((plan, persons), out) = match &wanted.answers {
         Some(file) => (answers_file::read(file)?, wanted.out.clone()),
         None if io::stdin().is_terminal() && io::stderr().is_terminal() => {
             let plan = questions::ask(&mut io::stdin().lock(), &mut io::stderr().lock())?;
@@ -78,19 +80,24 @@ pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
         (None, None) => PathBuf::from("plan.json"),
     };
     let simulation = format!("keymesh-testnet up --plan {} --test-failures", shell_word(&path_text(&saved)));
-    let steps = steps::steps(&plan, out.as_deref(), wanted.user_data.is_wanted());
+    let steps = steps::steps(&plan, &persons, out.as_deref(), wanted.user_data.is_wanted());
     let mut scripts = wanted.user_data.files(&plan)?;
-    scripts.extend(Buckets::of(&plan).scripts());
+    scripts.extend(Buckets::of(&plan, &persons).scripts());
     let mut report = PlanReport::of(plan, steps, simulation);
     if let Some(out) = &out {
-        report.files = write(&report, &scripts, out)?;
+        report.files = write(&report, &persons, &scripts, out)?;
         write_tenant_file(&mut report, out)?;
     }
     Ok(Output::of(&report, Detail::Summary))
 }
 
 /// Writes the files of a plan. Returns their names, and those of older files that were kept.
-fn write(report: &PlanReport, scripts: &[(String, String)], out: &Path) -> Result<Vec<String>, AdminError> {
+fn write(
+    report: &PlanReport,
+    persons: &Persons,
+    scripts: &[(String, String)],
+    out: &Path,
+) -> Result<Vec<String>, AdminError> {
     let failed = |path: &Path, doing| {
         let path = path.to_owned();
         move |source| AdminError::file(path, doing, source)
@@ -100,7 +107,7 @@ fn write(report: &PlanReport, scripts: &[(String, String)], out: &Path) -> Resul
     let pages = [
         ("plan.md", markdown(report)),
         ("plan.json", format!("{:#}\n", to_json(report))),
-        ("answers.toml", answers_file::render(&report.plan.answers)),
+        ("answers.toml", answers_file::render(&report.plan.answers, persons)),
     ];
     for (name, text) in pages.into_iter().chain(scripts.iter().map(|(name, text)| (name.as_str(), text.clone()))) {
         let path = out.join(name);
@@ -134,7 +141,7 @@ mod tests {
     #[test]
     fn scripts_can_read_a_plan() {
         let answers = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testnet/plans/three-clouds.toml");
-        let plan = answers_file::read(&answers).expect("a plan");
+        let (plan, _) = answers_file::read(&answers).expect("a plan");
         // The form of steps is fixed, but their commands and texts may improve.
         let golden: serde_json::Value =
             serde_json::from_str(include_str!("../../tests/golden/plan.json")).expect("JSON");
@@ -147,7 +154,9 @@ mod tests {
     fn a_plan_and_its_answers_are_written() {
         let folder = tempfile::tempdir().expect("a folder");
         let answers = folder.path().join("mine.toml");
-        fs::write(&answers, answers_file::render(&answers_file::example())).expect("written");
+        let example = answers_file::render(&answers_file::example(), &Persons::default());
+        fs::write(&answers, example.replace("admin_names = []", r#"admin_names = ["ida", "jo", "kim"]"#))
+            .expect("written");
         let out = folder.path().join("plan");
         let wanted = |answers: PathBuf| Wanted {
             answers: Some(answers),
@@ -167,6 +176,7 @@ mod tests {
         let again = run(&wanted(out.join("answers.toml"))).expect("a plan");
         assert_eq!((&again.json["nodes"], &*read("tenant.toml")), (&output.json["nodes"], "edited"));
         assert_eq!(again.json["files"].as_array().map(Vec::len), Some(5), "equal files are not kept twice");
+        assert!(read("plan.md").contains("--admin ida --admin jo --admin kim"));
         let is_noted = [output, again].map(|output| output.text.contains("tenant.toml was kept"));
         assert_eq!(is_noted, [false, true]);
     }

@@ -13,7 +13,8 @@ use keymesh_wire::text::{self, explain_parse_error, line_of};
 use serde_json::{Value, json};
 use toml::de::{DeTable, DeValue};
 
-use super::questions::{Form, QUESTIONS, Question};
+use super::persons::Persons;
+use super::questions::{Form, QUESTIONS, Question, Sheet};
 
 /// The maximum size of a file.
 const MAX_BYTES: usize = 64 * 1024;
@@ -25,12 +26,12 @@ pub fn example() -> Answers {
 }
 
 /// Writes answers as a file, with the question before each.
-pub fn render(answers: &Answers) -> String {
-    let values = to_json(answers);
+pub fn render(answers: &Answers, persons: &Persons) -> String {
+    let values = to_json(&Sheet { persons: persons.clone(), mesh: answers.clone() });
     let field = |question: &Question| {
         let choice = match question.form {
             Form::OneOf(_) => format!(" Write {}.", question.form.expected()),
-            Form::Text | Form::Number | Form::Zones => String::new(),
+            Form::Text | Form::Number | Form::Zones | Form::Names => String::new(),
         };
         // Valid answers have no characters that TOML and JSON write differently.
         let value = &values[question.field];
@@ -43,19 +44,19 @@ pub fn render(answers: &Answers) -> String {
 ///
 /// # Errors
 /// With the line and the field of the problem.
-pub fn read(path: &Path) -> Result<Plan, AdminError> {
+pub fn read(path: &Path) -> Result<(Plan, Persons), AdminError> {
     let text = text::read(path, MAX_BYTES)?;
-    plan(&text).map_err(|what| AdminError::content(path, "a file of answers", what))
+    parse(&text).map_err(|what| AdminError::content(path, "a file of answers", what))
 }
 
-fn plan(text: &str) -> Result<Plan, String> {
+fn parse(text: &str) -> Result<(Plan, Persons), String> {
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
         format!("line {}: {}", line_of(text, at), explain_parse_error(&error.message().replace('\n', ", "), text, at))
     })?;
     let mut fields: Vec<_> = table.get_ref().iter().collect();
     fields.sort_by_key(|(name, _)| name.span().start);
-    let mut answers = Answers::default();
+    let mut answers = Sheet::default();
     for (name, value) in &fields {
         let line = line_of(text, name.span().start);
         let name: &str = name.get_ref();
@@ -71,7 +72,12 @@ fn plan(text: &str) -> Result<Plan, String> {
         answers = answered.ok_or_else(|| format!("line {line}: `{name}`: write {}", question.form.expected()))?;
     }
     let given: Vec<&str> = fields.iter().map(|(name, _)| name.get_ref().as_ref()).collect();
-    Plan::of(&answers.adapted(&given)).map_err(|error| {
+    let Sheet { persons, mesh } = answers;
+    let planned = Plan::of(&mesh.adapted(&given)).and_then(|plan| {
+        persons.check(&plan.answers).map_err(PlanError::Answer)?;
+        Ok((plan, persons))
+    });
+    planned.map_err(|error| {
         let field = match &error {
             PlanError::Answer(error) => error.field,
             PlanError::Impossible { field, .. } => *field,
@@ -91,7 +97,9 @@ fn value_of(form: Form, value: &DeValue<'_>) -> Option<Value> {
             let number = value.as_integer().filter(|number| number.radix() == 10)?;
             number.as_str().parse::<u32>().ok().map(|number| json!(number))
         }
-        Form::Zones => value.as_array()?.iter().map(|zone| zone.get_ref().as_str().map(|zone| json!(zone))).collect(),
+        Form::Zones | Form::Names => {
+            value.as_array()?.iter().map(|zone| zone.get_ref().as_str().map(|zone| json!(zone))).collect()
+        }
     }
 }
 
@@ -99,9 +107,13 @@ fn value_of(form: Form, value: &DeValue<'_>) -> Option<Value> {
 mod tests {
     use super::*;
 
+    fn plan(text: &str) -> Result<Plan, String> {
+        parse(text).map(|(plan, _)| plan)
+    }
+
     #[test]
     fn the_example_is_valid_and_complete() {
-        let text = render(&example());
+        let text = render(&example(), &Persons::default());
         assert_eq!(plan(&text).expect("valid").answers, example());
         assert_eq!(text.lines().filter(|line| line.contains(" = ")).count(), QUESTIONS.len());
         let short = "clouds = [\"aws/eu-west-1a\", \"gcp/europe-west4-b\", \"azure/westeurope-1\"]";
@@ -120,7 +132,7 @@ mod tests {
                 vec!["2 of hoster-1 hoster-2 hoster-3, faults 0", "2 of clinic-1 clinic-2 clinic-3, faults 0"],
             ),
         ] {
-            let plan = read(&plans.join(file)).unwrap_or_else(|error| panic!("{error}"));
+            let (plan, _) = read(&plans.join(file)).unwrap_or_else(|error| panic!("{error}"));
             assert_eq!(plan.committees.iter().map(ToString::to_string).collect::<Vec<_>>(), committees);
         }
     }
@@ -133,6 +145,7 @@ mod tests {
             ("admin = 3", "line 2: unknown field `admin`; did you mean `admins`?"),
             ("weather = 3", "line 2: unknown field `weather`; see `keymesh plan --example`"),
             ("admins = \"3\"", "line 2: `admins`: write a whole number"),
+            ("admin_names = [\"ida\"]", "line 2: `admin_names`: write one name for each person, 3"),
             ("admins = 0x3", "line 2: `admins`: write a whole number"),
             ("hardware = \"hms\"", "line 2: `hardware`: write one of none, tpm, hsm"),
             ("own = \"bank/hall-1\"", "line 2: `own`: write a list of zones"),

@@ -7,6 +7,7 @@ use keymesh_admin::text::format::path_text;
 use keymesh_advisor::planner::Plan;
 
 use super::node_step::DIR;
+use super::persons::Persons;
 use super::steps::step;
 
 /// The part of a mesh's name that fits into that of a bucket and its users.
@@ -25,17 +26,22 @@ struct Bucket {
     script: String,
 }
 
-/// The two buckets of a plan.
-pub struct Buckets([Bucket; 2]);
+/// The two buckets of a plan, and the second recipient of its backups.
+pub struct Buckets {
+    both: [Bucket; 2],
+    /// The card of the last recovery holder.
+    pub spare: String,
+}
 
 impl Buckets {
-    pub fn of(plan: &Plan) -> Self {
-        Self(buckets(plan))
+    pub fn of(plan: &Plan, persons: &Persons) -> Self {
+        let [.., last] = persons.holders();
+        Self { both: buckets(plan), spare: format!("{last}.holder") }
     }
 
     /// Returns the names and contents of the scripts that create them.
     pub fn scripts(&self) -> [(String, String); 2] {
-        self.0.each_ref().map(|bucket| (format!("bucket-{}.sh", bucket.provider), bucket.script.clone()))
+        self.both.each_ref().map(|bucket| (format!("bucket-{}.sh", bucket.provider), bucket.script.clone()))
     }
 
     /// Returns the step of the person who prepares them. `out` is the directory with the plan's files.
@@ -43,29 +49,37 @@ impl Buckets {
         let [one, other] = self.scripts().map(|(name, _)| path_text(&out.unwrap_or(Path::new("")).join(name)));
         let source = if out.is_some() { "" } else { " `keymesh plan` writes both with --out DIR." };
         let purpose = format!(
-            "Creates the key that opens backups; keep it away from the nodes. Then read {one} and {other}, and run them with sh. \
-             Each creates a bucket, and identities for the nodes, for restoring and for pruning.{source}"
+            "Creates the key that opens backups; keep it away from the nodes. In case it is lost, the key of {} opens \
+             them, too. Then read {one} and {other}, and run them with sh. Each creates a bucket, and identities for the \
+             nodes, for restoring and for pruning.{source}",
+            self.spare
         );
         step(person, purpose, vec!["keymesh holder new safe --out safe.holder-key".to_owned()])
     }
 
     /// Returns the files that each node needs.
     pub fn files(&self) -> Vec<&str> {
-        ["safe.holder"].into_iter().chain(self.0.iter().filter_map(|bucket| bucket.credentials)).collect()
+        ["safe.holder", &self.spare]
+            .into_iter()
+            .chain(self.both.iter().filter_map(|bucket| bucket.credentials))
+            .collect()
     }
 
     /// Returns the options of `keymesh node join`.
     pub fn options(&self) -> String {
-        let [one, other] = &self.0;
-        format!(" --backup-to safe.holder --backup '{}' --backup '{}'", one.destination, other.destination)
+        let [one, other] = &self.both;
+        format!(
+            " --backup '{}' --backup '{}' --backup-to safe.holder --backup-to {}",
+            one.destination, other.destination, self.spare
+        )
     }
 
     /// Returns their section in `node.toml`.
     pub fn section(&self) -> String {
-        let [one, other] = &self.0;
+        let [one, other] = &self.both;
         format!(
-            "\n[backup]\nto = [\"safe.holder\"]\ndestinations = [\"{}\", \"{}\"]\n",
-            one.destination, other.destination
+            "\n[backup]\nto = [\"safe.holder\", \"{}\"]\ndestinations = [\"{}\", \"{}\"]\n",
+            self.spare, one.destination, other.destination
         )
     }
 
@@ -77,7 +91,7 @@ impl Buckets {
             "systemctl restart keymesh".to_owned(),
             "keymesh backup probe".to_owned(),
         ];
-        let purpose = "User data contains no credentials, so the nodes do not back up yet. Copy the card and the credentials to one \
+        let purpose = "User data contains no credentials, so the nodes do not back up yet. Copy the cards and the credentials to one \
                        node at a time, and run the commands as root.";
         step("each node", purpose, commands)
     }

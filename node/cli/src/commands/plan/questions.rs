@@ -7,12 +7,24 @@ use std::io::{self, BufRead, Read as _, Write};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::text::format::{harmless, to_json};
 use keymesh_advisor::planner::{Answers, Plan};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use super::persons::Persons;
 
 /// The maximum length of a typed answer.
 const LINE_BYTES: u64 = 4096;
 
-/// A question, and the field of [`Answers`] for its answer.
+/// The answers to all questions.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sheet {
+    #[serde(flatten)]
+    pub persons: Persons,
+    #[serde(flatten)]
+    pub mesh: Answers,
+}
+
+/// A question, and the field of [`Sheet`] for its answer.
 #[derive(Debug, Clone, Copy)]
 pub struct Question {
     pub field: &'static str,
@@ -29,13 +41,15 @@ pub enum Form {
     Number,
     /// A list of zones, possibly empty.
     Zones,
+    /// A list of names, possibly empty.
+    Names,
     OneOf(&'static [&'static str]),
 }
 
 const PARTS: Form = Form::OneOf(&["node", "zone", "provider"]);
 
-/// All questions, in the order of the fields of [`Answers`].
-pub static QUESTIONS: [Question; 13] = [
+/// All questions, in the order of the fields of [`Answers`] and [`Persons`].
+pub static QUESTIONS: [Question; 15] = [
     Question {
         field: "name",
         text: "What is the name of the mesh?",
@@ -114,6 +128,18 @@ pub static QUESTIONS: [Question; 13] = [
         explanation: "Changes need more custodians than key releases, because any two decisions have to share an honest one.",
         form: PARTS,
     },
+    Question {
+        field: "admin_names",
+        text: "What are the names of the admins?",
+        explanation: "Write them in small letters, and first the one who sets up the mesh; without any, the plan uses ann, bob and cleo.",
+        form: Form::Names,
+    },
+    Question {
+        field: "holder_names",
+        text: "What are the names of the three recovery holders?",
+        explanation: "Each keeps a key offline, and two can recover the root key; without any, the plan uses dan, eve and fay.",
+        form: Form::Names,
+    },
 ];
 
 impl Form {
@@ -127,6 +153,7 @@ impl Form {
             Self::Text => "a text".to_owned(),
             Self::Number => "a whole number".to_owned(),
             Self::Zones => "a list of zones, such as `aws/eu-west-1a`".to_owned(),
+            Self::Names => "a list of names, such as `ann`".to_owned(),
             Self::OneOf(words) => format!("one of {}", words.join(", ")),
         }
     }
@@ -136,8 +163,8 @@ impl Form {
         match self {
             Self::Text => Some(json!(typed)),
             Self::Number => typed.parse::<u32>().ok().map(|number| json!(number)),
-            Self::Zones if typed.eq_ignore_ascii_case("none") => Some(json!([])),
-            Self::Zones => {
+            Self::Zones | Self::Names if typed.eq_ignore_ascii_case("none") => Some(json!([])),
+            Self::Zones | Self::Names => {
                 let zones = typed.split([' ', ',', '\t']).filter(|zone| !zone.is_empty());
                 Some(zones.collect())
             }
@@ -148,14 +175,14 @@ impl Form {
 
 impl Question {
     /// Returns the answers with another answer to this question. `None` if the value has another form.
-    pub fn answered(&self, answers: &Answers, value: Value) -> Option<Answers> {
+    pub fn answered(&self, answers: &Sheet, value: Value) -> Option<Sheet> {
         let mut fields = to_json(answers);
         fields[self.field] = value;
         serde_json::from_value(fields).ok()
     }
 
     /// Returns the current answer as a user would type it.
-    fn shown(&self, answers: &Answers) -> String {
+    fn shown(&self, answers: &Sheet) -> String {
         match &to_json(answers)[self.field] {
             Value::String(text) => text.clone(),
             Value::Array(zones) if zones.is_empty() => "none".to_owned(),
@@ -169,12 +196,12 @@ impl Question {
     }
 
     /// Returns the problem with the answer to this question, as far as the later answers do not matter.
-    fn problem(&self, answers: &Answers) -> Option<String> {
-        match answers.check() {
+    fn problem(&self, answers: &Sheet) -> Option<String> {
+        match answers.mesh.check().and_then(|()| answers.persons.check(&answers.mesh)) {
             Err(error) if error.field == self.field => return Some(error.problem),
             Ok(()) | Err(_) => {}
         }
-        let planned = self.is_wish().then(|| Plan::of(answers));
+        let planned = self.is_wish().then(|| Plan::of(&answers.mesh));
         planned.and_then(Result::err).map(|error| error.to_string())
     }
 }
@@ -183,9 +210,9 @@ impl Question {
 ///
 /// # Errors
 /// `ErrorKind::Declined` if the user ends the dialog.
-pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, AdminError> {
+pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<(Plan, Persons), AdminError> {
     let failed = |source| AdminError::file("the terminal", "use", source);
-    let mut answers = Answers::default();
+    let mut answers = Sheet::default();
     let mut place = 0;
     writeln!(output, "Enter accepts the answer in brackets, `back` returns to the last question, and `quit` ends.")
         .map_err(failed)?;
@@ -193,7 +220,7 @@ pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, Ad
         let given: Vec<&str> = QUESTIONS[..place].iter().map(|earlier| earlier.field).collect();
         // The later suggestions depend on the zones and the admins.
         if given.contains(&"admins") {
-            answers = answers.adapted(&given);
+            answers.mesh = answers.mesh.adapted(&given);
         }
         let typed = ask_one(question, &answers, input, output).map_err(failed)?;
         let answer = match typed.as_deref() {
@@ -216,27 +243,27 @@ pub fn ask(input: &mut impl BufRead, output: &mut impl Write) -> Result<Plan, Ad
             }
             (problem, answer) => {
                 writeln!(output, "{}", harmless(&problem.unwrap_or_default())).map_err(failed)?;
-                if let Some(answer) = answer.filter(|answer| question.form.is_zones() && !answer.has_zones()) {
+                if let Some(answer) = answer.filter(|answer| question.form.is_zones() && !answer.mesh.has_zones()) {
                     answers = answer;
                     place = QUESTIONS.iter().position(|first| first.form.is_zones()).unwrap_or(place);
                 }
             }
         }
     }
-    Plan::of(&answers).map_err(AdminError::usage)
+    Ok((Plan::of(&answers.mesh).map_err(AdminError::usage)?, answers.persons))
 }
 
 /// Asks a question. Returns `None` at the end of the input.
 fn ask_one(
     question: &Question,
-    answers: &Answers,
+    answers: &Sheet,
     input: &mut impl BufRead,
     output: &mut impl Write,
 ) -> io::Result<Option<String>> {
     let Question { text, explanation, form, .. } = question;
     let choice = match form {
         Form::OneOf(words) => format!(" ({})", words.join(", ")),
-        Form::Text | Form::Number | Form::Zones => String::new(),
+        Form::Text | Form::Number | Form::Zones | Form::Names => String::new(),
     };
     write!(output, "\n{text}{choice}\n{explanation}\n[{}] ", question.shown(answers))?;
     output.flush()?;
@@ -251,23 +278,23 @@ mod tests {
 
     use super::*;
 
-    /// Answers the questions with these lines. Returns the result, and what the user saw.
+    /// Answers the questions with these lines, and gives no names. Returns the result, and what the user saw.
     fn dialog(lines: &str) -> (Result<Plan, AdminError>, String) {
         let mut output = Vec::new();
-        let plan = ask(&mut lines.as_bytes(), &mut output);
+        let plan = ask(&mut format!("{lines}\n\n").as_bytes(), &mut output).map(|(plan, _)| plan);
         (plan, String::from_utf8(output).expect("text"))
     }
 
     #[test]
     fn every_field_has_a_question() {
-        let fields = to_json(&Answers::default());
+        let fields = to_json(&Sheet::default());
         let fields = fields.as_object().expect("an object");
         assert_eq!(fields.len(), QUESTIONS.len());
         for question in QUESTIONS {
             assert!(fields.contains_key(question.field), "{}", question.field);
-            let shown = question.shown(&Answers::default());
+            let shown = question.shown(&Sheet::default());
             let value = question.form.read(&shown).expect("a valid answer");
-            assert_eq!(question.answered(&Answers::default(), value), Some(Answers::default()));
+            assert_eq!(question.answered(&Sheet::default(), value), Some(Sheet::default()));
             assert!(question.text.ends_with('?') && question.explanation.ends_with('.'));
         }
     }
@@ -308,6 +335,15 @@ mod tests {
     fn without_any_zone_the_questions_about_zones_begin_again() {
         let (plan, _) = dialog(&format!("{}aws/a{}", "\n".repeat(5), "\n".repeat(11)));
         assert_eq!(plan.expect("a plan").answers.clouds, ["aws/a"]);
+    }
+
+    #[test]
+    fn names_are_asked_until_each_person_has_a_valid_one() {
+        let names = "ida jo\nida jo Kim\nida jo jo\nida, jo, kim\nlu mo safe\nlu mo ned\n";
+        let lines = format!("\n\naws/a gcp/a azure/a\n{}{names}", "\n".repeat(10));
+        let (plan, persons) = ask(&mut lines.as_bytes(), &mut Vec::new()).expect("a plan");
+        assert_eq!(persons.admins(&plan.answers), ["ida", "jo", "kim"]);
+        assert_eq!(persons.holders(), ["lu", "mo", "ned"]);
     }
 
     #[test]

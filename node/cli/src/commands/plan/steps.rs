@@ -6,16 +6,19 @@ use std::path::Path;
 use keymesh_admin::report::layout::provider_power;
 use keymesh_admin::report::plan::Step;
 use keymesh_admin::text::format::{list_words, path_text};
-use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode};
+use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode, committee_among};
+use keymesh_wire::body::Placement;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::quorum::majority;
 
 use super::continuous_backups::Buckets;
 use super::node_step;
+use super::persons::{OPERATORS, Persons};
 use super::tenant_file::{self, Cloud};
 
-/// The operators of a service provider, and how many of them have to agree.
-const OPERATORS: (u32, u32) = (3, 2);
+/// The number of founders who have to agree, unless `keymesh init` gets another one.
+const USUAL_APPROVALS: usize = 2;
 
 /// The people who decide together.
 struct Group {
@@ -25,11 +28,6 @@ struct Group {
 }
 
 impl Group {
-    fn of(role: &str, (number, approvals): (u32, u32)) -> Self {
-        let approvals = usize::try_from(approvals).unwrap_or(usize::MAX);
-        Self { names: (1..=number).map(|number| format!("{role}-{number}")).collect(), approvals }
-    }
-
     /// Returns the person who runs the commands.
     fn first(&self) -> &str {
         &self.names[0]
@@ -49,23 +47,24 @@ impl Group {
 /// Returns the step in which each of these people endorses the proposals of the previous one.
 fn endorsement(people: &[String], what: &str) -> Option<Step> {
     let purpose =
-        format!("Agrees to {what}; the next step fails without that. The command shows each change, and asks.");
+        format!("Approves {what}; the next step fails without that. The command shows each change, and asks.");
     let commands = vec!["keymesh approve".to_owned()];
     (!people.is_empty()).then(|| step(list_words(people), purpose, commands))
 }
 
 /// Returns the steps from the first person's key to a backup and the first encrypted disk. `out` is the directory with the
 /// plan's files.
-pub fn steps(plan: &Plan, out: Option<&Path>, has_user_data: bool) -> Vec<Step> {
+pub fn steps(plan: &Plan, persons: &Persons, out: Option<&Path>, has_user_data: bool) -> Vec<Step> {
     let (answers, name) = (&plan.answers, &plan.answers.name);
-    let admins = Group::of("admin", (answers.admins, answers.approvals));
+    let admins = Group { names: persons.admins(answers), approvals: answers.approvals as usize };
+    let holder_names = persons.holders();
     let is_hosted = !answers.service_provider.is_empty();
     // Without a service provider, the admins also operate the mesh.
-    let operators = is_hosted.then(|| Group::of("operator", OPERATORS));
+    let operators = is_hosted.then(|| Group { names: OPERATORS.map(String::from).into(), approvals: USUAL_APPROVALS });
     let founders = operators.as_ref().unwrap_or(&admins);
-    let buckets = Buckets::of(plan);
+    let buckets = Buckets::of(plan, persons);
     let mut steps = Vec::from_iter(keys(founders, is_hosted.then_some(&admins)));
-    steps.extend([holder_keys(), buckets.prepare(founders.first(), out), found(name, founders)]);
+    steps.extend([holder_keys(&holder_names), buckets.prepare(founders.first(), out), found(name, founders)]);
     steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node, (!has_user_data).then_some(&buckets))));
     steps.extend(has_user_data.then(|| buckets.add_later()));
     steps.push(admit(plan, founders));
@@ -84,10 +83,13 @@ pub fn steps(plan: &Plan, out: Option<&Path>, has_user_data: bool) -> Vec<Step> 
     steps.push(root(plan, &admins));
     steps.extend(admins.endorse("the root"));
     let cloud = Cloud::of(plan);
-    steps.extend([holders(&admins), cloud.map_or_else(|| add_machine(&admins), |_| apply_file(&admins, out))]);
-    steps.extend(admins.endorse("the recovery holders, and to the rules for machines"));
-    steps.extend(drill(&admins));
-    steps.push(backup(&admins));
+    steps.extend([
+        holders(&admins, &holder_names),
+        cloud.map_or_else(|| add_machine(&admins), |_| apply_file(&admins, out)),
+    ]);
+    steps.extend(admins.endorse("the recovery holders and the rules for machines"));
+    steps.extend(drill(&admins, &holder_names));
+    steps.push(backup(&admins, &buckets.spare));
     steps.push(cloud.map_or_else(join_machine, |cloud| launch(&admins, cloud)));
     steps
 }
@@ -110,7 +112,7 @@ fn keys(founders: &Group, customers: Option<&Group>) -> Option<Step> {
 
 fn found(mesh: &str, founders: &Group) -> Step {
     let (first, mut others) = (founders.first(), founders.others("--founder"));
-    if !others.is_empty() {
+    if !others.is_empty() && founders.approvals != USUAL_APPROVALS {
         others = format!("{others} --endorsements {}", founders.approvals);
     }
     let purpose = "Creates your key, founds the mesh, and writes mesh.genesis. Replace each `who_…` by the id of that person. To \
@@ -130,7 +132,7 @@ fn join_as_founders(founders: &Group) -> Option<Step> {
     let (first, people) = (founders.first(), &founders.names[1..founders.approvals]);
     let join = |name: &String| format!("keymesh join mesh.invitation --as {name}.key");
     let purpose = format!(
-        "Gets mesh.invitation from {first}, compares the mesh's id with {first}, and agrees to the admission of the nodes. The other \
+        "Gets mesh.invitation from {first}, compares the mesh's id with {first}, and approves the admission of the nodes. The other \
          founders join in the same way when they are first needed."
     );
     (!people.is_empty()).then(|| step(list_words(people), purpose, people.iter().map(join).collect()))
@@ -194,7 +196,9 @@ fn root(plan: &Plan, admins: &Group) -> Step {
         };
         format!(" --committee \"{prefix}{committee}\"")
     };
-    let create = format!("keymesh root create{}", plan.committees.iter().map(committee).collect::<String>());
+    let options: String =
+        if is_default_root(plan) { String::new() } else { plan.committees.iter().map(committee).collect() };
+    let create = format!("keymesh root create{options}");
     step(
         admins.first(),
         "Lets the custodians create the root key together, and shows how many of them can fail.",
@@ -202,16 +206,35 @@ fn root(plan: &Plan, admins: &Group) -> Step {
     )
 }
 
-fn holder_keys() -> Step {
-    let new = |number| format!("keymesh holder new holder-{number} --out holder-{number}.holder-key");
-    let purpose = "Three people each run one of these lines on a machine that is offline, keep the key there, and give the \
-                   card, such as holder-1.holder, to the admins. Each also tells the printed fingerprint personally to the admins who \
-                   approve, because they have to enter it.";
-    step("recovery holders", purpose, (1..=3).map(new).collect())
+/// Returns true if `keymesh root create` chooses the planned committee without options.
+fn is_default_root(plan: &Plan) -> bool {
+    let [planned] = &plan.committees[..] else { return false };
+    let place = |(node, number): (&PlannedNode, u8)| Placement {
+        node: NodeId::from_bytes([number; 32]),
+        sealing: [0; 32],
+        zone: node.zone.clone(),
+        provider: node.provider.clone(),
+        lessee: true,
+        own: node.own,
+    };
+    let placed: Vec<Placement> = plan.nodes.iter().zip(0..=u8::MAX).map(place).collect();
+    let chosen = committee_among(&Vec::from_iter(&placed), &plan.accepted_provider.iter().cloned().collect());
+    chosen.is_some_and(|spec| {
+        [spec.members.len(), planned.nodes.len()] == [placed.len(); 2]
+            && (spec.threshold, u32::from(spec.faults)) == (planned.threshold, planned.faults)
+    })
 }
 
-fn holders(admins: &Group) -> Step {
-    let name = "keymesh root holders holder-1.holder holder-2.holder holder-3.holder --threshold 2".to_owned();
+fn holder_keys(names: &[String; 3]) -> Step {
+    let new = |name| format!("keymesh holder new {name} --out {name}.holder-key");
+    let purpose = "Each recovery holder runs one of these lines on an offline machine, keeps the key there, and gives the \
+                   card NAME.holder to the admins. Each also tells the printed fingerprint personally to the admins who \
+                   approve, because they have to enter it.";
+    step(list_words(names), purpose, names.iter().map(new).collect())
+}
+
+fn holders(admins: &Group, [one, two, three]: &[String; 3]) -> Step {
+    let name = format!("keymesh root holders {one}.holder {two}.holder {three}.holder --threshold 2");
     let purpose = "Lets any two of the holders recover the root key if its custodians are lost. Together, they can open \
                    everything under it.";
     step(admins.first(), purpose, vec![name])
@@ -238,23 +261,27 @@ fn apply_file(admins: &Group, out: Option<&Path>) -> Step {
     step(admins.first(), purpose, vec![format!("keymesh apply {}", shell_word(&file))])
 }
 
-fn drill(admins: &Group) -> [Step; 3] {
-    let open = |number| format!("keymesh holder open drill.request --holder holder-{number}.holder-key");
-    let evaluate = "keymesh root drill drill-holder-1.answer drill-holder-2.answer".to_owned();
+fn drill(admins: &Group, [one, two, _]: &[String; 3]) -> [Step; 3] {
+    let open = |name| format!("keymesh holder open drill.request --holder {name}.holder-key");
+    let evaluate = format!("keymesh root drill drill-{one}.answer drill-{two}.answer");
     [
         step(
             admins.first(),
             "Writes drill.request, which tests the holders' shares.",
             vec!["keymesh root drill".to_owned()],
         ),
-        step("two recovery holders", "Each answers the request offline.", (1..=2).map(open).collect()),
+        step(format!("{one} and {two}"), "Each answers the request offline.", [one, two].map(open).into()),
         step(admins.first(), "Checks the answers.", vec![evaluate]),
     ]
 }
 
-fn backup(admins: &Group) -> Step {
+fn backup(admins: &Group, spare: &str) -> Step {
     let purpose = "Creates and verifies the first backup file. Keep it and its key away from the nodes.";
-    step(admins.first(), purpose, vec!["keymesh backup --to safe.holder --holder safe.holder-key".to_owned()])
+    step(
+        admins.first(),
+        purpose,
+        vec![format!("keymesh backup --to safe.holder --to {spare} --holder safe.holder-key")],
+    )
 }
 
 fn launch(admins: &Group, cloud: &Cloud) -> Step {
@@ -279,7 +306,7 @@ mod tests {
     use crate::tests::manual_command;
 
     fn steps(plan: &Plan) -> Vec<Step> {
-        super::steps(plan, None, false)
+        super::steps(plan, &Persons::default(), None, false)
     }
 
     fn plans() -> Vec<Plan> {
@@ -335,7 +362,7 @@ mod tests {
     #[test]
     fn the_nodes_back_up_to_two_providers() {
         for plan in plans() {
-            let steps = super::steps(&plan, None, true);
+            let steps = super::steps(&plan, &Persons::default(), None, true);
             let appended = steps.iter().flat_map(|step| &step.commands).find(|command| command.contains("[backup]"));
             let section =
                 appended.and_then(|command| command.split('\'').nth(1)).expect("a section").replace("\\n", "\n");
@@ -363,9 +390,9 @@ mod tests {
             };
             later.iter().take(3).find(agrees).map(|step| &*step.place)
         };
-        assert_eq!(endorsers("node add"), Some("admin-2"));
+        assert_eq!(endorsers("node add"), Some("bob"));
         for command in ["root accept-provider aws", "root create", "root holders", "keymesh apply"] {
-            assert_eq!(endorsers(command), Some("admin-2 and admin-3"), "{command}");
+            assert_eq!(endorsers(command), Some("bob and cleo"), "{command}");
         }
     }
 
@@ -375,6 +402,27 @@ mod tests {
         let commands: Vec<String> = steps(&plan).into_iter().flat_map(|step| step.commands).collect();
         let approvals = commands.iter().filter(|line| *line == "keymesh approve" || line.starts_with("keymesh join"));
         assert_eq!((plan.nodes.len(), commands.len() + 1, approvals.count()), (3, 25, 3), "{commands:#?}");
+    }
+
+    #[test]
+    fn the_plan_for_the_mesh_of_the_guide_has_the_commands_of_the_guide() {
+        let plan =
+            Plan::of(&Answers { dishonest_nodes: 0, ..super::super::answers_file::example() }).expect("possible");
+        let steps = super::steps(&plan, &Persons::default(), Some(Path::new("keymesh-plan")), false);
+        let steps = steps.into_iter().filter(|step| step.node_toml.is_none() || step.place == "aws-1");
+        // The guide does not name its mesh.
+        let planned: Vec<String> =
+            steps.flat_map(|step| step.commands).map(|line| line.replace(" --mesh acme", "")).collect();
+        let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide/production.md");
+        let guide = std::fs::read_to_string(guide).expect("the guide").replace("\\\n", " ");
+        let command = |line: &str| {
+            let words = line.split_whitespace().take_while(|word| *word != "#");
+            let without_id =
+                |word: &str| word.split_once("who_").map_or(word.to_owned(), |(name, _)| format!("{name}who_…"));
+            Vec::from_iter(words.map(without_id)).join(" ")
+        };
+        let lines = guide.lines().filter(|line| line.starts_with("keymesh ") && !line.starts_with("keymesh plan"));
+        assert_eq!(planned, Vec::from_iter(lines.map(command)));
     }
 
     #[test]
@@ -389,11 +437,11 @@ mod tests {
         let hosted = plans().pop().expect("plans");
         let commands: Vec<String> = steps(&hosted).into_iter().flat_map(|step| step.commands).collect();
         let create = commands.iter().find(|command| command.starts_with("keymesh tenant create")).expect("one");
-        assert!(create.contains("--admin operator-1 --admin admin-1=who_…"), "{create}");
+        assert!(create.contains("--admin operator-1 --admin ann=who_…"), "{create}");
         assert!(create.ends_with("--own bank-1 bank-2 bank-3 --lessee-only bank-1 bank-2 bank-3"), "{create}");
         let root = commands.iter().find(|command| command.starts_with("keymesh root create")).expect("one");
         assert!(root.contains("--committee \"hoster: 2 of hoster-1 hoster-2 hoster-3, faults 0\""), "{root}");
         assert!(commands.contains(&"keymesh admin remove operator-1 --tenant acme".to_owned()));
-        assert!(commands.contains(&"keymesh join admin-1.invitation --as admin-1.key".to_owned()));
+        assert!(commands.contains(&"keymesh join ann.invitation --as ann.key".to_owned()));
     }
 }
