@@ -30,7 +30,7 @@ use crate::error::{AdminError, ErrorKind};
 use crate::node::backups::remember_writers;
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
-use crate::report::removed_nodes::{needed_by_tenants, removed_nodes};
+use crate::report::removed_nodes::{needed_by_tenants, only_removed, removed_nodes};
 use crate::report::status::conditions as reports;
 use crate::report::status::conditions::{ConditionReport, Places};
 use crate::report::status::{self, DigestReport, DocumentReport, MeshStatus, NodeReport, PendingRevocation};
@@ -58,6 +58,9 @@ pub struct StatusReport {
     /// True if the user asked for a check, and the mesh fails it.
     #[serde(skip)]
     has_failed: bool,
+    /// Set if only removed nodes were queried, so that the other fields do not describe the mesh.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    only_removed: Option<String>,
 }
 
 /// What a script requires of the mesh.
@@ -79,6 +82,9 @@ impl Requirement {
 
 impl Render for StatusReport {
     fn text(&self, view: &View) -> String {
+        if let Some(removed) = &self.only_removed {
+            return printable(removed);
+        }
         let text = self.mesh.text(view);
         let (first, others) = text.split_at(text.find('\n').unwrap_or(text.len()));
         let next = [printable(&format!("next: {}", self.next.as_deref().unwrap_or("nothing is urgent")))];
@@ -153,6 +159,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     };
     let next = next_step(&progress, &conditions);
     let has_failed = required.is_some_and(|required| !required.is_met(&releases, &conditions));
+    let only_removed = held.and_then(|held| only_removed(&held.document, &nodes));
     let report = MeshStatus {
         mesh: env.mesh()?,
         warnings: conditions.iter().map(ConditionReport::line).collect(),
@@ -168,7 +175,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().chain(missing_rules).collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok(StatusReport { mesh: report, waiting, next, has_failed })
+    Ok(StatusReport { mesh: report, waiting, next, has_failed, only_removed })
 }
 
 /// Returns what the mesh's document and the nodes' reports say about the nodes.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::departures::SeatedNode;
+use keymesh_mesh::state::departures::{SeatedNode, Standing};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
@@ -62,6 +62,22 @@ pub fn removed_nodes(mesh: &Document, nodes: &[NodeReport], now: WallTime) -> Ve
         .collect();
     all.sort_by_cached_key(|node| natural_key(node.name.as_str()));
     all
+}
+
+/// Returns true if a node answers, was removed, and knows that.
+pub(crate) fn has_left(mesh: &Document, node: &NodeReport) -> bool {
+    node.status().is_some_and(|status| status.card.is_none() && mesh.standing(&status.node) == Standing::Removed)
+}
+
+/// Returns the only thing to report if all queried nodes [have left](has_left).
+pub(crate) fn only_removed(mesh: &Document, nodes: &[NodeReport]) -> Option<String> {
+    nodes.iter().all(|node| has_left(mesh, node)).then(|| {
+        let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
+        format!(
+            "removed from the mesh: {}; only the other nodes know its status, so leave out --node",
+            list_words(&names)
+        )
+    })
 }
 
 /// Returns which tenants need which nodes outside the mesh.

@@ -12,6 +12,7 @@ use keymesh_wire::time::WallTime;
 use super::connect::{self, FetchedDocument};
 use super::env::{Door, Env};
 use crate::error::AdminError;
+use crate::report::removed_nodes::has_left;
 use crate::report::status::{NodeAnswer, NodeReport};
 use crate::text::ids::short;
 use crate::text::natural_order::natural_key;
@@ -31,6 +32,11 @@ pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeRepor
     if let Some(state) = state.filter(|_| !env.has_node_flag()) {
         let inside = nodes_inside(state, &nodes);
         nodes.extend(inside);
+    }
+    // A context can still name a removed node, whose view ended when it left.
+    let is_removed = |node: &NodeReport| mesh.is_some_and(|mesh| has_left(&mesh.document, node));
+    if !env.has_node_flag() && !nodes.iter().all(is_removed) {
+        nodes.retain(|node| !is_removed(node));
     }
     disambiguate(&mut nodes);
     nodes.sort_by_cached_key(|node| natural_key(node.name.as_str()));

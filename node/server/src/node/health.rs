@@ -171,6 +171,11 @@ impl Health {
         (silence > STEP_TIMEOUT).then_some(silence)
     }
 
+    /// Returns true if the node was removed or replaced, so that its other conditions no longer matter.
+    pub(crate) fn has_left(&self) -> bool {
+        matches!(**self.standing.load(), Standing::Removed | Standing::Replaced)
+    }
+
     /// Returns why the node serves no agents, if it does not belong to the mesh, and what to do.
     pub fn admission(&self, view: &View) -> Option<String> {
         if view.members.contains_key(&view.me) {
@@ -185,8 +190,8 @@ impl Health {
             Standing::Replaced => REPLACED.to_owned(),
             Standing::StillVotes => STILL_VOTES.to_owned(),
             Standing::Removed => format!(
-                "this node was removed from the mesh; stop it, and erase its disk once `keymesh status` shows that it may be \
-                 erased. If it was removed by mistake, {admit}"
+                "this node was removed from the mesh; save its log with `keymesh audit save`, stop it, and erase its disk once \
+                 `keymesh status` shows that it may be erased. If it was removed by mistake, {admit}"
             ),
             Standing::Proposed => PROPOSED.to_owned(),
             Standing::Unknown | Standing::Member if self.is_restored => format!(

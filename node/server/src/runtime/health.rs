@@ -85,19 +85,20 @@ pub async fn watch(node: Arc<Node>, files: Files) {
     node.wait_for_view().await;
     let mut was_changed = false;
     let mut lasting = Lasting::default();
-    let mut was_admitted = true;
+    let (mut was_admitted, mut had_left) = (true, false);
     loop {
         if let Some(warning) = arena::take_warning() {
             node.warn_while(warning, |_| true);
         }
         let view = node.view();
+        let has_left = node.health.has_left();
         let admission = node.health.admission(&view);
         match &admission {
-            Some(what) if was_admitted => tracing::warn!("{what}"),
+            Some(what) if was_admitted || (has_left && !had_left) => tracing::warn!("{what}"),
             None if !was_admitted => tracing::info!("this node is admitted to the mesh"),
             Some(_) | None => {}
         }
-        was_admitted = admission.is_none();
+        (was_admitted, had_left) = (admission.is_none(), has_left);
 
         node.custodian.memory.lock().agents.openings.forget_ended(&view);
         node.audit.check().await;
@@ -110,7 +111,10 @@ pub async fn watch(node: Arc<Node>, files: Files) {
         match tokio::task::spawn_blocking(move || find(&looking, &view, &files)).await {
             Ok(found) => {
                 let public = conditions::public(&lasting.counted(found, clock::now().boot));
-                log_changes(&node.health.conditions(), &public);
+                // The mesh's problems have not ended only because this node no longer sees them.
+                if !node.health.has_left() {
+                    log_changes(&node.health.conditions(), &public);
+                }
                 node.health.conditions.store(Arc::new(public));
             }
             // The last known conditions stay.
@@ -190,6 +194,9 @@ fn facts(node: &Node, view: &View, around: &Surroundings, files: &Files, on_disk
     };
     let has_plain_key = on_disk.has_plain_key;
     let not_serving = node.not_serving_reason();
+    if node.health.has_left() {
+        return NodeFacts { not_serving, ..NodeFacts::default() };
+    }
     if !view.members.contains_key(&node.me) {
         return NodeFacts { not_serving, disk, has_plain_key, ..NodeFacts::default() };
     }

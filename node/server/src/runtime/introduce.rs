@@ -38,7 +38,7 @@ pub async fn run(node: Arc<Node>) {
             return;
         }
         let mut departed = departed.await.unwrap_or_default();
-        departed.retain(|card| !informed.contains(&card.node));
+        departed.retain(|card| card.node != node.me && !informed.contains(&card.node));
         if away.is_empty() && departed.is_empty() {
             continue;
         }
