@@ -149,8 +149,8 @@ impl Tool {
         let line = words.map(|word| shell_word(&word.to_string_lossy())).collect::<Vec<_>>().join(" ");
         let session = shell_word(&format!("stty cols {columns} rows 50; exec {line}"));
         let whole = format!("printf {} | script -qec {session} /dev/null", shell_word(typed));
-        let shell = Self { directory: self.directory.clone(), ..Self::new(Path::new("/bin/sh"), &self.transcript) };
-        shell.within(self.within).run(["-c", &whole])
+        let shell = Self { program: "/bin/sh".into(), options: Vec::new(), ..self.clone() };
+        shell.run(["-c", &whole])
     }
 
     /// Runs the program, which must succeed, and parses the JSON that it prints.

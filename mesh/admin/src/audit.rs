@@ -3,3 +3,4 @@
 pub mod filter;
 pub mod history;
 pub mod reports;
+pub mod save;

@@ -254,6 +254,7 @@ fn documented_commands_are_accepted() {
         "status --check",
         "status --check=warnings",
         "audit --instance aws:1:i-0 --tenant acme",
+        "audit save n5 --tenant acme",
         "audit verify --dir n1",
         "report usage --tenant acme --since 2026-05-01",
         "report usage --all-tenants --config n1/node.toml --passphrase-fd 3",

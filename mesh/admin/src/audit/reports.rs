@@ -174,6 +174,9 @@ pub struct TenantReport {
     made: WallTime,
     /// True if every node that had a part of the tenant's data in the period returned all of it.
     complete: bool,
+    /// The former nodes whose records of the period may be missing.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    missing_logs: Vec<former_nodes::MissingLog>,
     #[serde(flatten)]
     report: Report,
     /// The file with the same report.
@@ -259,6 +262,7 @@ fn finish(
         until: sources.until,
         made: sources.now,
         complete: sources.is_complete(),
+        missing_logs: sources.former.clone(),
         report,
         html: html.map(|path| path.display().to_string()),
         is_broken: sources.ledger.is_broken(),

@@ -7,28 +7,31 @@
 //! 3. The mesh removes these nodes, and all others confirm that nothing needs them.
 //!
 //! So anyone can repeat it at any time, and it endorses what others have proposed (`turn`). It never declares a node lost,
-//! because that cannot be undone.
+//! because that cannot be undone. A run can also stay until the others have signed (`waiting`).
 
 mod nodes;
 mod tenant;
 mod turn;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
-use keymesh_wire::ids::{NodeId, PrincipalId, TenantId};
+use keymesh_wire::ids::{NodeId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::quorum::majority;
 use keymesh_wire::time::{Millis, WallTime};
 
 use self::nodes::Nodes;
+use self::waiting::Waiting;
 use super::admit::admit;
+use super::invite::read_invite;
 use super::remove;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure, after_earlier_steps};
 use crate::report::handover::{HandoverReport, Step, StepState};
+use crate::report::lockout::Role;
 use crate::report::removed_nodes::removed_nodes;
 use crate::report::status::NodeReport;
 use crate::report::status::conditions::surroundings;
@@ -43,9 +46,7 @@ use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::view::{Detail, View};
-
-/// Time between two rounds while nodes are at work.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+use crate::warning::WarningKind;
 
 /// The nodes that leave, and those that take over.
 #[derive(Debug, Clone)]
@@ -87,8 +88,10 @@ struct Run {
     only: Option<TenantId>,
     /// The members that answer in this round, directly or through others.
     up: BTreeSet<NodeId>,
-    /// The changes that this run has signed. It signs none twice, so that it ends.
+    /// The changes that this run has signed. It proposes none twice, so that it ends.
     signed: Vec<Body>,
+    /// The proposals of others that this run has endorsed.
+    endorsed: BTreeSet<StatementId>,
     /// The tenants whose other nodes have all ciphertexts.
     copied: BTreeSet<TenantId>,
     report: HandoverReport,
@@ -100,20 +103,44 @@ struct Run {
     is_agreed: bool,
     /// True if the last round signed something.
     has_signed: bool,
-    last_change: Instant,
+    waiting: Waiting,
 }
 
 /// Takes all steps that the signer can take now. The first one only asks for consent to the whole replacement, and the last one
 /// saves the context.
 pub fn replace(env: &mut Env, command: Replacement) -> Result<Procedure<HandoverReport>, AdminError> {
+    replace_with_others(env, command, None)
+}
+
+/// Like [`replace`], but waits up to `patience` for each step that others have to sign, and then continues.
+pub fn replace_with_others(
+    env: &mut Env,
+    command: Replacement,
+    patience: Option<Millis>,
+) -> Result<Procedure<HandoverReport>, AdminError> {
     let me = env.signer()?.principal();
     let only = env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?;
     let nodes = Nodes::find(env.mesh_document()?, &command)?;
     let report = HandoverReport { leaving: names_of(&nodes.leaving), ..HandoverReport::default() };
-    let (up, signed, copied, round, next) = Default::default();
-    let (is_agreed, has_signed, last_change) = (false, false, env.platform.instant());
-    let mut run =
-        Run { command, nodes, me, only, up, signed, copied, report, round, next, is_agreed, has_signed, last_change };
+    let (up, signed, endorsed, copied, round, next) = Default::default();
+    let (is_agreed, has_signed) = (false, false);
+    let waiting = Waiting::new(env.platform.instant(), command.wait, patience);
+    let mut run = Run {
+        command,
+        nodes,
+        me,
+        only,
+        up,
+        signed,
+        endorsed,
+        copied,
+        report,
+        round,
+        next,
+        is_agreed,
+        has_signed,
+        waiting,
+    };
     run.begin_round(env)?;
     run.advance(env)
 }
@@ -122,11 +149,16 @@ impl Run {
     /// Continues up to the next step that signs something, or to the end.
     fn advance(mut self, env: &mut Env) -> Result<Procedure<HandoverReport>, AdminError> {
         loop {
+            if self.next.is_some() && !self.is_agreed {
+                return Ok(self.ask(env));
+            }
             if let Some(step) = self.next.take() {
                 return self.take(env, step);
             }
             let result = match self.round.take() {
                 Some(round) => self.continue_round(env, round),
+                // Ask now, so that the user can leave the terminal.
+                None if !self.is_agreed && self.waiting.expects_others(&self.report.steps) => return Ok(self.ask(env)),
                 None if self.awaits_next_round(env) => {
                     env.forget_mesh_document();
                     self.begin_round(env)
@@ -137,31 +169,40 @@ impl Run {
         }
     }
 
-    /// Plans a step, and continues after it. Asks before the first signature.
+    /// Returns the step that asks for consent to the whole replacement.
+    fn ask(self, env: &Env) -> Procedure<HandoverReport> {
+        env.note_changed(ChangedDocument::Mesh);
+        let impact = self.nodes.describe().into_iter().chain(self.waiting.describe()).collect();
+        Draft::with(Self { is_agreed: true, ..self }).warn(impact).step(|env, mut run| {
+            // Others may have signed while the user read the question, so plan the first step again.
+            if run.waiting.is_patient() {
+                (run.next, run.round, run.signed, run.endorsed) = Default::default();
+                (run.has_signed, run.waiting.leads) = (true, true);
+            }
+            run.advance(env)
+        })
+    }
+
+    /// Plans a step, and continues after it.
     fn take(mut self, env: &mut Env, step: Signing) -> Result<Procedure<HandoverReport>, AdminError> {
-        if !self.is_agreed {
-            env.note_changed(ChangedDocument::Mesh);
-            let impact = self.nodes.describe();
-            return Ok(Draft::with(Self { is_agreed: true, ..self }).warn(impact).step(|env, run| run.take(env, step)));
-        }
         step(env).map_err(after_earlier_steps)?.on_end(env, |env, warnings| {
             self.report.warnings.extend(warnings.map_err(after_earlier_steps)?);
             self.advance(env)
         })
     }
 
-    /// Returns true if another round can make progress, after a pause if only nodes are at work.
+    /// Returns true if another round can make progress, after a pause unless this one has signed something.
     fn awaits_next_round(&mut self, env: &Env) -> bool {
+        let now = env.platform.instant();
+        self.waiting.news(&self.report.steps, now).into_iter().for_each(|step| {
+            let command = env.mesh_document().map(|mesh| self.nodes.command_line(mesh, &self.command));
+            env.progress(format!("{}: {}", step.text(), command.unwrap_or_default()));
+        });
         if std::mem::take(&mut self.has_signed) {
-            self.last_change = env.platform.instant();
+            self.waiting.restart(now);
             return true;
         }
-        let nodes_work = self.report.steps.iter().any(|step| matches!(step.state, StepState::Nodes { .. }));
-        let waits = nodes_work && env.platform.since(self.last_change) < Duration::from_millis(self.command.wait.0);
-        if waits {
-            env.platform.sleep(POLL_INTERVAL);
-        }
-        waits
+        self.waiting.pause(&self.report.steps, now).map(|pause| env.platform.sleep(pause)).is_some()
     }
 
     fn end(mut self, env: &mut Env) -> Result<HandoverReport, AdminError> {
@@ -216,9 +257,9 @@ impl Run {
         let new = self.nodes.successors.iter().filter(|card| !mesh.mesh().nodes.contains_key(&card.node));
         let bodies: Vec<Body> = new.cloned().map(Body::AdmitNode).collect();
         let state = stuck.filter(|_| !bodies.is_empty()).or_else(|| self.claim(mesh, &bodies)).unwrap_or_else(|| {
-            let invites = self.nodes.invites.clone();
+            let (invites, successors) = (self.nodes.invites.clone(), self.nodes.successors.clone());
             let others = (invites.len() < self.nodes.successors.len()).then_some(bodies);
-            self.sign(move |env| admission(env, &invites, others));
+            self.sign(move |env| admission(env, &invites, &successors, others));
             turn::confirming()
         });
         self.record(name_of(&mesh.document), format!("admit {}", list_words(&names_of(&self.nodes.successors))), state)
@@ -237,7 +278,14 @@ impl Run {
             Ok(read) => return self.move_tenant(env, read),
             Err(error) if is_hidden(&error) && !stored_at.is_empty() => match self.hidden(mesh, stored_at) {
                 Some(why) => ("move it", StepState::Blocked { why }),
-                None => return Ok(()),
+                None => {
+                    let nodes = list_words(&self.report.leaving);
+                    let advice = format!(
+                        "FIRST, if tenant {name} was on {nodes}, let its admins save the audit records there: keymesh audit save --help"
+                    );
+                    self.report.afterwards.insert(0, advice);
+                    return Ok(());
+                }
             },
             Err(error) => ("read it", StepState::Blocked { why: error.to_string() }),
         };
@@ -272,10 +320,12 @@ impl Run {
         let mut seated = mesh.document.seated_nodes();
         seated.retain(|seated| self.nodes.leaves(&seated.card.node) && seated.removed_by.len() < needed);
         let waits = match seated.first().filter(|_| bodies.is_empty()) {
-            Some(seated) => match turn::of_signers(&mesh.mesh().admins, &self.me, &seated.removed_by, needed) {
-                None => self.begin(&[Body::Endorse(seated.removal)]),
-                others => others,
-            },
+            Some(seated) => {
+                match turn::of_signers(&mesh.mesh().admins, Role::Operator, &self.me, &seated.removed_by, needed) {
+                    None => self.begin(&[Body::Endorse(seated.removal)]),
+                    others => others,
+                }
+            }
             None if bodies.is_empty() && !left.is_empty() => Some(stuck.unwrap_or_else(turn::confirming)),
             None => self.claim(mesh, &bodies),
         };
@@ -326,12 +376,28 @@ impl Run {
             None if held.document.tenant().is_some_and(|tenant| is_other_tenant(tenant.tenant)) => {
                 Some(StepState::Blocked { why: "run the command without --tenant".to_owned() })
             }
-            None => self.begin(bodies),
+            None => self.take_turn(held, bodies),
             state => state,
         }
     }
 
-    /// Like [`Run::claim`], once it is the user's turn.
+    /// Like [`Run::claim`], once the user's signature is missing. If two runs made the same proposal at the same time, one of
+    /// them also endorses that of the other.
+    fn take_turn(&mut self, held: &FetchedDocument, bodies: &[Body]) -> Option<StepState> {
+        let proposals = &turn::proposals_of_others(&held.document, &self.me, bodies) - &self.endorsed;
+        let is_signed = bodies.iter().all(|body| self.signed.contains(body));
+        self.waiting.has_company |= !proposals.is_empty();
+        let can_collide = proposals.is_empty() || is_signed;
+        if can_collide && self.waiting.lets_others_begin(bodies, turn::rank(&held.document, &self.me)) {
+            return Some(turn::confirming());
+        }
+        self.waiting.leads = !proposals.is_empty();
+        let state = self.begin(bodies).filter(|_| proposals.is_empty());
+        self.endorsed.extend(proposals);
+        state
+    }
+
+    /// Remembers that this run signs these changes. Returns their state if it has done so before.
     fn begin(&mut self, bodies: &[Body]) -> Option<StepState> {
         if bodies.iter().all(|body| self.signed.contains(body)) {
             return Some(turn::confirming());
@@ -347,7 +413,16 @@ impl Run {
     }
 
     /// Adds a step to the report. Returns true if it is done.
-    fn record(&mut self, document: String, what: String, state: StepState) -> bool {
+    fn record(&mut self, document: String, what: String, mut state: StepState) -> bool {
+        // The user's consent does not cover reversing a later decision, such as the removal of a stolen successor.
+        if self.next.is_some() && self.waiting.was_done(&document, &what) {
+            self.next = None;
+            self.has_signed = false;
+            self.waiting.give_up();
+            state = StepState::Blocked {
+                why: "this step was undone while the command waited; find out why before you repeat it".to_owned(),
+            };
+        }
         let is_done = state == StepState::Done;
         self.report.steps.push(Step { document, what, state });
         is_done
@@ -358,6 +433,7 @@ impl Run {
 fn admission(
     env: &mut Env,
     invites: &[PathBuf],
+    confirmed: &[NodeCard],
     others: Option<Vec<Body>>,
 ) -> Result<Procedure<Vec<String>>, AdminError> {
     let rest = move |env: &Env| match others {
@@ -367,8 +443,14 @@ fn admission(
     if invites.is_empty() {
         return rest(env);
     }
+    for path in invites {
+        if !confirmed.contains(&read_invite(path, env.mesh()?)?.card) {
+            return Err(AdminError::usage(format!("{} has changed since the command began", path.display())));
+        }
+    }
     admit(env, invites)?.and_then(env, |env, admitted| {
         env.progress(admitted.text(&View { width: None, detail: Detail::Summary }));
+        admitted.remarks().for_each(|remark| env.note_warning(WarningKind::LimitedEffect, remark));
         env.forget_mesh_document();
         rest(env)
     })

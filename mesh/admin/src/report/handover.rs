@@ -53,7 +53,7 @@ pub enum StepState {
 }
 
 impl Step {
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let line = |mark: &str| format!("{mark}  {}: {}", self.document, self.what);
         let why = match &self.state {
             StepState::Done => return line("done "),

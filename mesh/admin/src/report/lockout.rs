@@ -39,14 +39,14 @@ impl Role {
         )
     }
 
-    fn noun(self) -> &'static str {
+    pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Admin => "admin",
             Self::Operator => "operator",
         }
     }
 
-    fn add(self) -> &'static str {
+    pub(crate) fn add(self) -> &'static str {
         match self {
             Self::Admin => "keymesh admin add NAME=KEYFILE",
             Self::Operator => "keymesh admin add NAME=KEYFILE --mesh",

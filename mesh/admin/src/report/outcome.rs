@@ -84,6 +84,15 @@ impl ChangeOutcome {
         self.lines(lines).facts(json!({ "warnings": warnings }))
     }
 
+    /// Returns the warnings and notes, for a command that includes this one as a step.
+    pub(crate) fn remarks(&self) -> impl Iterator<Item = &str> {
+        ["warnings", "notes"]
+            .into_iter()
+            .filter_map(|key| self.facts.get(key)?.as_array())
+            .flatten()
+            .filter_map(Value::as_str)
+    }
+
     /// Returns true if f + 1 nodes have acknowledged the change, or all nodes that the options name.
     pub fn is_confirmed(&self) -> bool {
         self.sent.unconfirmed.is_none()

@@ -1,6 +1,7 @@
 //! Reads audit records from the nodes: each node's own log, and copies of records that are missing there.
 
 pub mod copies;
+pub(crate) mod saved;
 
 use std::collections::BTreeMap;
 
@@ -219,15 +220,16 @@ pub fn gather_as(
         return Err(AdminError::no_node_succeeded("no node showed its audit log", errors));
     }
     if nodes.iter().any(|pages| pages.cut) || copies.iter().any(|kept| kept.is_cut) {
-        return Err(AdminError::new(
-            ErrorKind::TooManyRecords,
-            format!("a node has more than {most} matching records"),
-        )
-        .hint("limit the time with --since and --until, or filter by --instance, --key or --decision"));
+        return Err(too_many(most));
     }
     let damaged = copies.iter().filter_map(|kept| Some((kept.keeper, kept.broken.clone()?))).collect();
     let copied = copies::missing(&nodes, copies);
     Ok(Gathered { nodes, silent, refused, copied, damaged })
+}
+
+fn too_many(most: usize) -> AdminError {
+    AdminError::new(ErrorKind::TooManyRecords, format!("a node has more than {most} matching records"))
+        .hint("limit the time with --since and --until, or filter by --instance, --key or --decision")
 }
 
 /// Returns all releases of keys in the logs of the nodes that answer; with `instance`, only those to this instance.

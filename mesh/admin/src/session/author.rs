@@ -9,6 +9,7 @@ use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::text::trim_copied;
 
 use super::change_set::name_of;
+use super::env::Env;
 use super::names;
 use crate::error::AdminError;
 use crate::text::names::Names;
@@ -47,6 +48,14 @@ pub fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
 /// Adds the names of persons who have lost all rights in the document.
 pub fn with_former(names: Names, document: &Document) -> Names {
     former_and_present(document).into_iter().fold(names, |names, person| names.with(person.principal, person.name))
+}
+
+/// Adds the names of the nodes and operators that have left the mesh.
+pub(crate) fn with_departed(names: Names, env: &Env) -> Names {
+    let Ok(mesh) = env.mesh_document() else { return names };
+    let removed = mesh.document.removed_nodes().into_iter().map(|(card, _)| card);
+    let cards = mesh.mesh().former.values().chain(mesh.mesh().replaced.values()).cloned().chain(removed);
+    cards.fold(with_former(names, &mesh.document), |names, card| names.with(card.node, card.name))
 }
 
 #[cfg(test)]

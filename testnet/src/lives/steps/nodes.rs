@@ -1,5 +1,7 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
+use std::thread;
+
 use super::{Step, time};
 use crate::hanging_disk::HangingDisks;
 use crate::lives::checks;
@@ -7,6 +9,7 @@ use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FOUNDERS, Model, NodeState, Root};
+use crate::testnet::TIMEOUT;
 
 /// The number of nodes at which no step adds further ones.
 const MOST_NODES: usize = 7;
@@ -214,6 +217,11 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         (format!("node replace {old} --with {}/invite.json", place.name), life.dice.shuffle(FOUNDERS));
     life.interrupt(&life.keymesh(&order[0]), &line)?;
     life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
+    // Earlier releases neither wait nor save logs.
+    let is_current = output(&life.keymesh("ann").run(["node", "replace", "--help"])?).contains("--wait-for-others");
+    if is_current && !life.dice.one_in(3, "only scripts") {
+        replace_at_terminals(life, &line)?;
+    }
     let mut is_done = false;
     for person in order.iter().cycle().take(REPLACEMENT_RUNS) {
         life.say(format!("{person}$ keymesh {line}"));
@@ -231,12 +239,39 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         }
     }
     Check::Manual.require(is_done, format!("`keymesh {line}` does not end although everyone has run it"))?;
-    life.model.nodes.remove(old);
+    let saves = life.model.nodes.remove(old) == Some(NodeState::Member) && is_current;
+    if saves {
+        life.say(format!("ann$ keymesh audit save {old}"));
+        life.soon(|| life.look(&format!("audit save {old}")))?;
+    }
     life.net.kill(&[life.net.at(old)]);
     announce(life)?;
+    if is_current {
+        let missing = life.soon(|| life.look("report instances"))?.value["missing_logs"].take();
+        let is_missing = list(&missing).iter().any(|log| log["name"] == old);
+        Check::Effect
+            .require(is_missing != saves, format!("the log of {old} is saved: {saves}, but reports lack {missing}"))?;
+    }
     let has_left = |model: &Model| !model.root().custodians.iter().any(|node| node == old);
     life.await_roots("the old node is no custodian", has_left)?;
     life.restart_gateway()
+}
+
+/// Lets all founders run the command once, at the same time. No run may end for lack of a signature.
+fn replace_at_terminals(life: &mut Life, line: &str) -> Result<(), Fault> {
+    life.say(format!("all founders, at terminals$ keymesh {line}"));
+    let line = &format!("{line} --yes --wait-for-others=1m");
+    let tools = FOUNDERS.map(|person| life.keymesh(person).within(3 * TIMEOUT));
+    let answers = thread::scope(|scope| {
+        let runs = tools.map(|tool| scope.spawn(move || tool.at_terminal(200, "", words(line))));
+        runs.map(|run| run.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    for answer in answers {
+        let shown = output(&answer?);
+        let has_given_up = shown.lines().any(|line| line.trim_end().ends_with("must run the command"));
+        Check::Manual.require(!has_given_up, format!("one run of each founder is not enough:\n{shown}"))?;
+    }
+    Ok(())
 }
 
 /// Gives a root to other custodians. This may fail for a retired root; the checks then show whether data needs it.

@@ -1,18 +1,20 @@
 //! `keymesh node replace`, with people who each have only a part of the rights. The manual's own example is in
 //! [`crate::recovery`].
 
+use std::thread;
+
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{TIMEOUT, Testnet};
 use keymesh_testnet::topology::{Place, THREE_NODES};
 use serde_json::{Value, json};
 
+const LINE: [&str; 8] = ["node", "replace", "n2", "n3", "--with", "n4", "n5", "--wait=3m"];
 const SUCCESSORS: [Place; 2] = [Place { name: "n4", zone: "ovh/gra-1" }, Place { name: "n5", zone: "hetzner/fsn-1" }];
 
 /// Runs the command as a person. Returns the steps that are not done, or `None` if the nodes may be erased.
 fn replace(net: &Testnet, person: &str, flags: &[&str]) -> Option<Vec<Value>> {
-    let line = ["node", "replace", "n2", "n3", "--with", "n4", "n5", "--wait=3m"];
-    let answer = net.cli_as(person).within(2 * TIMEOUT).run(line.iter().chain(flags)).expect("the command runs");
+    let answer = net.cli_as(person).within(2 * TIMEOUT).run(LINE.iter().chain(flags)).expect("the command runs");
     let report = answer.printed();
     assert_eq!(report.value["may_be_erased"], answer.succeeded(), "{}", answer.stderr);
     let steps = report.list("/steps").expect("steps").iter();
@@ -36,14 +38,49 @@ fn a_running_and_a_dead_node_leave_two_tenants() {
     let of = |steps: &[Value], document: &str| steps.iter().find(|step| step["document"] == document).cloned();
     assert_eq!(unfinished("founder").len(), 2, "the operator may read neither tenant, and removes no node");
     assert_eq!(of(&unfinished("admin"), "tenant acme"), None, "its only admin finishes in one run");
-    for (person, other) in [("ann", "bob"), ("ann", "bob"), ("bob", "ann"), ("ann", "bob")] {
+    for (person, other) in [("ann", "bob"), ("ann", "bob"), ("bob", "ann")] {
         let waits = of(&unfinished(person), "tenant bank").expect("a step");
         assert_eq!((&waits["state"], &waits["of"]), (&json!("signatures"), &json!([other])), "{waits}");
     }
-    assert_eq!(of(&unfinished("bob"), "tenant bank"), None);
+    // At terminals, one run each is enough for the remaining steps. Both end, because they may not read the other tenant.
+    thread::scope(|scope| {
+        for person in ["bob", "ann"] {
+            let cli = net.text_cli_as(person).within(2 * TIMEOUT);
+            scope.spawn(move || {
+                let shown = cli.at_terminal(200, "y\ny\n", LINE).expect("the command ends").stdout;
+                let shown = String::from_utf8_lossy(&shown);
+                assert!(shown.contains("done   tenant bank: displace"), "{person}: {shown}");
+            });
+        }
+    });
+    let admin = |line: &str| net.cli_as("admin").run(line.split(' ').chain(["--tenant", "acme"])).expect("it runs");
+    assert_eq!(admin("audit save n2").status, Some(2), "its log can still grow");
     assert_eq!(replace(net, "founder", &["--tenants-ready"]), None);
 
+    let missing = || {
+        let report = admin("report instances").printed();
+        Vec::from_iter(report.list("/missing_logs").expect("a list").iter().map(|log| log["name"].clone()))
+    };
+    assert_eq!(missing(), ["n2", "n3"]);
+    let saved =
+        net.wait("the saved log", TIMEOUT, || Ok(admin("audit save n2").done().map_err(|error| error.to_string())));
+    assert_ne!(saved.expect("n2 learns of its removal").value["records"], 0);
+    let alone = net.wait("a status with only the removal", TIMEOUT, || {
+        let status = net.cli_at("admin", &[1]).json(["status"])?.value;
+        let conditions = status["nodes"][0]["status"]["conditions"].as_array().map(Vec::len);
+        Ok(if status["only_removed"].is_string() && conditions == Some(1) { Ok(()) } else { Err(status.to_string()) })
+    });
+    alone.expect("n2 reports nothing else");
+
     net.kill(&[1]);
+    assert_eq!(missing(), ["n3"]);
+    let log = admin("audit").printed();
+    assert!(
+        log.list("/records")
+            .expect("records")
+            .iter()
+            .any(|record| record["node_name"] == "n2" && record["copied_on"].is_null())
+    );
     assert_eq!(replace(net, "ann", &[]), None, "anyone can repeat it");
     // Neither the removed nodes nor the machine that the launcher leaves behind keep a revocation open.
     let revoked = net.wait("a complete revocation", TIMEOUT, || {

@@ -114,6 +114,7 @@ impl RequestLog {
     ) -> Result<Self, AdminError> {
         Self::collect(tenant, since, asked, |query| {
             let mut gathered = gather(env, doors, query)?;
+            gathered.add_saved(env, tenant, query)?;
             gathered.expect_from(tenant, names);
             Ok(gathered)
         })
@@ -191,9 +192,8 @@ impl RequestLog {
 
     /// Returns the [gaps](RequestLog::gaps), and a note on records that come from copies.
     pub fn notes(&self, names: &Names) -> Vec<String> {
-        let copied = (self.copied > 0).then(|| {
-            format!("{} come from copies, because their own nodes do not return them", count(self.copied, "record"))
-        });
+        let copied = (self.copied > 0)
+            .then(|| format!("copies provide {} that the original nodes do not return", count(self.copied, "record")));
         self.gaps(names).into_iter().chain(copied).collect()
     }
 

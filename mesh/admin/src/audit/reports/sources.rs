@@ -3,11 +3,11 @@
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::WallTime;
 
-use super::former_nodes;
+use super::former_nodes::{self, MissingLog};
 use super::request_log::{RequestFilter, RequestLog};
 use crate::error::AdminError;
 use crate::session::audit_log::placed_doors;
-use crate::session::author::with_former;
+use crate::session::author::{with_departed, with_former};
 use crate::session::connect::{self, FetchedDocument, NodeSelection, Reader};
 use crate::session::env::{Door, Env};
 use crate::session::names::principal_names;
@@ -21,7 +21,7 @@ pub struct Sources {
     /// The nodes that did not return the document.
     unread: Vec<String>,
     /// Former nodes of the tenant that did not return their logs.
-    former: Vec<String>,
+    pub(super) former: Vec<MissingLog>,
     pub names: Names,
     /// The requests in the audit logs.
     pub ledger: RequestLog,
@@ -40,7 +40,7 @@ impl Sources {
         now: WallTime,
     ) -> Result<(Self, Vec<Door>), AdminError> {
         let (held, doors) = read_document(env)?;
-        let names = with_former(principal_names(env, held.tenant()), &held.document);
+        let names = with_departed(with_former(principal_names(env, held.tenant()), &held.document), env);
         let unread = unread(env, &held, &names);
         let (ledger, former) = (RequestLog::default(), Vec::new());
         Ok((Self { held, unread, former, names, ledger, since, until, now }, doors))
@@ -52,7 +52,8 @@ impl Sources {
         let tenant = self.held.tenant();
         self.ledger = RequestLog::read(env, doors, tenant, &self.names, self.since, asked)?;
         let has_log = |node: &NodeId| self.ledger.has_log_of(node);
-        self.former = former_nodes::without_log(&self.held.document, tenant, &self.names, self.since, has_log);
+        self.former =
+            former_nodes::without_log(&self.held.document, tenant, &self.names, (self.since, self.until), has_log);
         Ok(())
     }
 

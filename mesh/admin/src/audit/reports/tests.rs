@@ -219,6 +219,7 @@ fn destroyed() -> Report {
 #[test]
 fn each_report_has_its_own_entries() {
     let of_tenant = |report, html| TenantReport {
+        missing_logs: Vec::new(),
         tenant: TenantId::from_bytes([9; 32]),
         tenant_name: "acme".into(),
         since: WallTime(NOW.0 - DAY),

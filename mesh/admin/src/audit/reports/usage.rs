@@ -20,6 +20,7 @@ use super::request_log::{Request, RequestFilter, RequestLog};
 use crate::backup::snapshot::{DocumentReader, Snapshot, Source};
 use crate::error::{AdminError, ErrorKind};
 use crate::session::audit_log::{gather_as, placed_doors_in};
+use crate::session::author::with_departed;
 use crate::session::clock;
 use crate::session::env::{Door, Env};
 use crate::session::tenant_lookup;
@@ -166,12 +167,14 @@ impl UsageReport {
         let Some(tenant) = document.tenant() else { return Ok(()) };
         let holdings = Holdings::of(&document, tenant, &ciphertext_sizes(&mut reader)?);
         let doors = placed_doors_in(env, mesh, tenant, doors);
-        let (names, place) = (mesh.map(Names::of_mesh).unwrap_or_default(), printable(&tenant.name));
+        let (names, place) =
+            (with_departed(mesh.map(Names::of_mesh).unwrap_or_default(), env), printable(&tenant.name));
         let read = |begin, end| {
             // A request counts in the month of its first record.
             let asked = RequestFilter { until: Some(end), history: SAME_REQUEST, ..RequestFilter::default() };
             RequestLog::collect(tenant, begin, asked, |query| {
                 let mut gathered = gather_as(env, source.mesh, source.signer(), &doors, query)?;
+                gathered.add_saved(env, tenant, query)?;
                 gathered.expect_from(tenant, &names);
                 Ok(gathered)
             })
@@ -205,7 +208,10 @@ impl UsageReport {
             });
         }
         let begin = months.first().map_or(self.since, |first| first.begin);
-        let former = former_nodes::without_log(&document, tenant, &names, begin, |node| nodes.contains(node));
+        let former =
+            former_nodes::without_log(&document, tenant, &names, (begin, months.last().map(|last| last.end)), |node| {
+                nodes.contains(node)
+            });
         self.complete &= former.is_empty();
         self.notes.extend(former_nodes::note(&former).map(|note| format!("{place}: {note}")));
         self.tenants.push(TenantUsage { tenant: tenant.tenant, tenant_name: tenant.name.clone(), months: used });

@@ -20,6 +20,7 @@ use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::handover::StepState;
 use crate::report::outcome::StatementStatus;
 use crate::root::change;
+use crate::session::audit_log::saved;
 use crate::session::change_set::{ChangeSet, name_of, status_of};
 use crate::session::committee::text_of;
 use crate::session::connect::{self, FetchedTenant, NodeSelection};
@@ -60,6 +61,12 @@ impl Run {
                 return Ok(());
             }
         }
+        let unsaved = self
+            .nodes
+            .leaving
+            .iter()
+            .filter(|card| was_placed(&card.node) && !saved::exists(env, state.tenant, card.node));
+        self.report.afterwards.splice(..0, unsaved.map(|card| tenant.saving(&card.name)));
         self.report.afterwards.extend(tenant.advice());
         Ok(())
     }
@@ -338,6 +345,15 @@ impl Tenant<'_> {
                 format!("the retired {} is kept at {nodes} until {after}; repeat the command then", short(&root.id));
             Some(StepState::Blocked { why })
         })
+    }
+
+    /// Returns the advice to save a node's audit log. The log grows until the node is removed, so this is no earlier step.
+    fn saving(&self, node: &str) -> String {
+        format!(
+            "FIRST, unless its disk is lost, save the audit log of {node} while it runs, or reports about its time stay \
+             incomplete: keymesh audit save {node} --tenant {}",
+            shell_word(&self.state.name)
+        )
     }
 
     /// Returns what the admins should do after the nodes have left.

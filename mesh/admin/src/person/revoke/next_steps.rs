@@ -63,7 +63,7 @@ pub fn in_tenant(
     }
     // No repetition brings these logs back, so they do not keep the revocation from being complete.
     let first = without_access(machines).iter().map(|machine| machine.enrolled).min();
-    let former = first.map(|first| former_nodes::without_log(document, tenant, names, first, |_| false));
+    let former = first.map(|first| former_nodes::without_log(document, tenant, names, (first, None), |_| false));
     if let Some(note) = former_nodes::note(&former.unwrap_or_default()) {
         let what = format!("{note}. If they may show further keys that the machines of {name} received, rotate those");
         steps.push(step(what, [format!("keymesh key rotate KEY {option}")]));

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use filter::FilterArgs;
-use keymesh_admin::audit::history;
+use keymesh_admin::audit::{history, save};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
@@ -63,6 +63,18 @@ pub enum Format {
 /// The subcommands that work on files.
 #[derive(Debug, Subcommand)]
 enum Offline {
+    /// Save the audit log of a removed node while it still runs, so that reports stay complete
+    #[command(after_help = "\
+Example:
+  keymesh audit save n5 --tenant acme
+
+The command writes the tenant's records to a directory next to your context, such as context.audit for context.toml.
+`keymesh audit` and `keymesh report` read all logs there.")]
+    Save {
+        /// Node, by name or id
+        #[arg(value_name = "NODE")]
+        name: String,
+    },
     /// Verify a node's audit log from its files, without the node
     #[command(after_help = "\
 Examples:
@@ -106,6 +118,7 @@ directory and remove archived.json there. Also do this before you downgrade to a
 /// Runs the subcommand.
 pub fn run(env: &Env, audit: Audit) -> Result<Output, AdminError> {
     match audit.offline {
+        Some(Offline::Save { name }) => return Ok(Output::summary(&save::save(env, &name)?)),
         Some(Offline::Verify { dir, config, archive }) => {
             return offline::verify(&dir, config.as_deref(), archive.as_deref());
         }
