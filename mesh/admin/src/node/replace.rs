@@ -185,6 +185,7 @@ impl Run {
 
     /// Plans a step, and continues after it.
     fn take(mut self, env: &mut Env, step: Signing) -> Result<Procedure<HandoverReport>, AdminError> {
+        env.begin_change();
         step(env).map_err(after_earlier_steps)?.on_end(env, |env, warnings| {
             self.report.warnings.extend(warnings.map_err(after_earlier_steps)?);
             self.advance(env)

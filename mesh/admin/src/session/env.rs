@@ -396,6 +396,11 @@ impl Env {
         *proposed.insert(time)
     }
 
+    /// Gives the next proposals their own time, because they follow what others have signed since the last ones.
+    pub(crate) fn begin_change(&mut self) {
+        self.proposed = Mutex::default();
+    }
+
     /// Returns true if a door did not answer, and no probe since.
     pub fn was_silent(&self, address: SocketAddr) -> bool {
         self.silent_doors().contains(&address)

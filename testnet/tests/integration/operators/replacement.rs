@@ -67,7 +67,7 @@ fn a_running_and_a_dead_node_leave_two_tenants() {
     assert_ne!(saved.expect("n2 learns of its removal").value["records"], 0);
     let alone = net.wait("a status with only the removal", TIMEOUT, || {
         let status = net.cli_at("admin", &[1]).json(["status"])?.value;
-        let conditions = status["nodes"][0]["status"]["conditions"].as_array().map(Vec::len);
+        let conditions = status["nodes"][0]["conditions"].as_array().map(Vec::len);
         Ok(if status["only_removed"].is_string() && conditions == Some(1) { Ok(()) } else { Err(status.to_string()) })
     });
     alone.expect("n2 reports nothing else");
