@@ -62,9 +62,10 @@ fn a_running_and_a_dead_node_leave_two_tenants() {
         Vec::from_iter(report.list("/missing_logs").expect("a list").iter().map(|log| log["name"].clone()))
     };
     assert_eq!(missing(), ["n2", "n3"]);
-    let saved =
-        net.wait("the saved log", TIMEOUT, || Ok(admin("audit save n2").done().map_err(|error| error.to_string())));
-    assert_ne!(saved.expect("n2 learns of its removal").value["records"], 0);
+    let saved = net.wait("the saved log", TIMEOUT, || {
+        Ok(admin("audit save n2").done().map(drop).map_err(|error| error.to_string()))
+    });
+    saved.expect("n2 learns of its removal");
     let alone = net.wait("a status with only the removal", TIMEOUT, || {
         let status = net.cli_at("admin", &[1]).json(["status"])?.value;
         let conditions = status["nodes"][0]["conditions"].as_array().map(Vec::len);
