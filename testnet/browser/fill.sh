@@ -73,6 +73,7 @@ enrol aws 123456789012 eu-west-1 eu-west-1b "$old"
 enrol gcp example-bank europe-west4 europe-west4-b "$gcp"
 enrol azure 8d2f6c1e-4b7a-4f39-9d05-1c3e5a7b9f20 westeurope westeurope "$azure"
 
+keymesh fleet add web --account azure:5b1e7c3a-2d94-4f60-8a17-c9e03d6b4f28 --whole-subscription --out web.join
 keymesh client add payments/app checkout --protocol vault --gateway "$aws_1" "$aws_2" --out checkout.env
 keymesh client add payments/databases mongodb --protocol kmip --gateway "$aws_1" --until 365d \
     --new-certificate mongodb --out mongodb.env

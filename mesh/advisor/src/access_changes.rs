@@ -12,7 +12,7 @@ use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::time::WallTime;
 
-use crate::access::Machines;
+use crate::access::{Machines, holders};
 use crate::outlook::ApprovalLogs;
 
 /// Maximum number of pairs of an instance and a key that are tried, which takes a second or two.
@@ -52,20 +52,28 @@ impl AccessChanges {
         let tenant = before.tenant();
         let mut keys = interleaved_keys(tenant, scopes);
         let (agents, all) = (before.agents.len(), keys.len());
-        let untried: BTreeSet<KeyId> = keys.drain((MAX_PAIRS / agents.max(1)).max(1).min(all)..).collect();
-        // The keys that a machine owns resemble no others, so they are always tried.
-        let mut owned: BTreeMap<&str, BTreeSet<KeyId>> = BTreeMap::new();
-        for (key, owner) in
-            tenant.owned_keys().chain(after.tenant().owned_keys()).filter(|(key, _)| untried.contains(key))
-        {
-            owned.entry(&owner.instance).or_default().insert(key);
+        // The keys that a machine owns or borrows resemble no others, so they are always tried.
+        let mut held: BTreeMap<&str, BTreeSet<KeyId>> = BTreeMap::new();
+        for id in &keys {
+            let in_states = [tenant, after.tenant()].into_iter().filter_map(|state| state.keys.get(id));
+            in_states.flat_map(|key| holders(key)).for_each(|holder| _ = held.entry(holder).or_default().insert(*id));
         }
-        let states = [before, after].map(|view| Machines::present(view, now));
-        let mut changes = Self { complete: untried.is_empty() && agents <= MAX_PAIRS, ..Self::default() };
-        for (agent, bound) in before.agents.iter().take(MAX_PAIRS) {
+        keys.truncate((MAX_PAIRS / agents.max(1)).max(1));
+        let states = [before, after].map(|view| Machines::with_renewals(view, held.keys().copied(), now));
+        let known: BTreeMap<_, _> = states.iter().flat_map(|machines| machines.view.agents.iter()).collect();
+        let fits = known.len() * keys.len().max(1) <= MAX_PAIRS;
+        // Former members can outnumber the others by far, so they only use what those leave of the limit.
+        let (present, former): (Vec<_>, Vec<_>) =
+            known.into_iter().partition(|(agent, _)| before.agents.contains_key(*agent));
+        let sample = BTreeSet::from_iter(&keys);
+        let mut changes = Self { complete: keys.len() == all && fits, ..Self::default() };
+        for (agent, bound) in BTreeMap::from_iter(present.into_iter().chain(former).take(MAX_PAIRS)) {
+            let tries_sample = fits || before.agents.contains_key(agent);
             let instance = bound.values().next().map(|bound| bound.claim.facts.instance.clone()).unwrap_or_default();
             let [mut lost, mut gained, mut lost_without] = <[BTreeMap<Option<String>, Vec<KeyId>>; 3]>::default();
-            for key in keys.iter().chain(owned.get(instance.as_str()).into_iter().flatten()) {
+            let own =
+                held.get(instance.as_str()).into_iter().flatten().filter(|key| !tries_sample || !sample.contains(key));
+            for key in keys.iter().take_while(|_| tries_sample).chain(own) {
                 changes.tried += 1;
                 let [before, after] = states.each_ref().map(|machines| machines.access(*agent, *key, logs));
                 let [had, has] = [&before, &after].map(|access| {

@@ -102,7 +102,7 @@ impl Preview {
         let [loses, gains, loses_without_receipt] =
             [loses, gains, loses_without_receipt].map(|all| all.into_iter().map(affected).collect());
         let warnings = comparison::between(before.tenant(), &after, &self.steps);
-        let cannot_renew = comparison::cannot_renew(before.tenant(), after.tenant(), now);
+        let cannot_renew = crate::access::cannot_renew(before.tenant(), after.tenant());
         Some(Effects { loses, gains, loses_without_receipt, cannot_renew, warnings, complete })
     }
 }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_wire::ids::PrincipalId;
+use keymesh_mesh::state::{Document, MeshState};
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{NodeId, PrincipalId};
 
 use crate::natural_order::natural_key;
 use crate::partial_state::PartialState;
@@ -77,4 +78,16 @@ impl Names {
     pub fn list<'a>(&self, ids: impl IntoIterator<Item = &'a PrincipalId>) -> Vec<String> {
         ids.into_iter().map(|id| self.name(id)).collect()
     }
+}
+
+/// Returns the names of a mesh's present and removed nodes.
+pub fn of_all_nodes(mesh: &Document) -> BTreeMap<NodeId, String> {
+    let (graph, authority) = (mesh.graph(), mesh.authority());
+    let effective = graph.frame().iter().filter(|index| authority.is_effective(**index));
+    let admitted = effective.filter_map(|index| match graph.entries()[*index].statement.body()? {
+        Body::AdmitNode(card) => Some(card),
+        _ => None,
+    });
+    let known = mesh.mesh().into_iter().flat_map(|mesh| mesh.replaced.values().chain(mesh.nodes.values()));
+    admitted.chain(known).map(|card| (card.node, card.name.clone())).collect()
 }

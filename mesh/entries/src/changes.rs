@@ -63,7 +63,11 @@ pub fn proposals(
 ) -> Vec<(Change, GatheredDetails)> {
     let fates = Fates::of(document);
     let describe = |id: &StatementId| {
-        Some((Change::of(document, document.graph().get(id)?, names), GatheredDetails::among(&fates, id, mesh, names)))
+        let mut change = Change::of(document, document.graph().get(id)?, names);
+        if fates.fate(id).outdated().is_some() {
+            change.what.insert_str(0, "outdated: ");
+        }
+        Some((change, GatheredDetails::among(&fates, id, mesh, names)))
     };
     ids.iter().filter_map(describe).collect()
 }

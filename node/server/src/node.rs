@@ -29,6 +29,7 @@ pub mod responses;
 pub mod seats;
 pub mod warnings;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -146,6 +147,8 @@ pub struct Node {
     pub membership: ArcSwap<MemberProof>,
     /// The state of the mesh's document, if this node has it.
     pub mesh_state: ArcSwapOption<DocumentState>,
+    /// The names of all nodes that were ever admitted.
+    pub(crate) node_names: ArcSwap<BTreeMap<NodeId, String>>,
     /// Held while the transport gets a new list of peers.
     listing: Mutex<()>,
     /// Reaches nodes without a connection.
@@ -225,6 +228,7 @@ impl Node {
             sends_false_partials: AtomicBool::new(false),
             membership: ArcSwap::default(),
             mesh_state: ArcSwapOption::default(),
+            node_names: ArcSwap::default(),
             view: ArcSwap::new(parts.view),
             published: watch::Sender::new(0),
             warnings: Warnings::default(),

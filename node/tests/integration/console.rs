@@ -176,6 +176,8 @@ fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
     browser.shows("/pending", "No machine waits.");
     assert_eq!(tool.json(&["approval", "list"])["waiting"], serde_json::json!([]));
 
+    browser.shows("/rights", "<table id=\"operators\">");
+
     let lost = format!("of {} are missing", mesh.config(2).name);
     mesh.stop(2);
     browser.shows("/releases", &lost);

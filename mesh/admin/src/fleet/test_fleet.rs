@@ -1,8 +1,13 @@
 //! A tenant with five custodians and the fleet `web`.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use keymesh_documents::{DocumentBuilder, NODES, nonce, version, vote, who};
+use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::state::assembly::assemble_by;
 use keymesh_mesh::state::{Document, TenantState};
+use keymesh_mesh::view::TenantView;
 use keymesh_wire::body::{
     BlockMessage, BlockStatement, Body, CustodyClass, EnrolmentVote, FleetCloud, InstanceFacts, Issuer, IssuerKeys,
     KeyAddress, KeyVote, NewFleet, NewKeyring, OwnKey, Owner, Revocation, Scope, Subject, TokenRule, VoteTerm,
@@ -126,6 +131,14 @@ impl TestFleet {
 
     pub fn document(&self) -> Document {
         assemble_by(vec![who(NODES[0])], self.builder.statements().to_vec()).expect("a whole document").document
+    }
+
+    /// Returns the tenant as nodes see it. The root has no real shares, so it needs none here.
+    pub fn view(&self) -> Arc<TenantView> {
+        let view = TenantView::build(self.document().state(), None, Ciphertexts::default(), &mut BTreeMap::new());
+        let mut view = view.expect("a tenant");
+        view.sharings.extend(self.state().live_roots().map(|root| (root.id, Vec::new())));
+        Arc::new(view)
     }
 
     pub fn state(&self) -> TenantState {

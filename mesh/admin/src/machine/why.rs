@@ -152,7 +152,13 @@ fn report(
                 }
             }
             None if key.is_some() || last.is_some() => {
-                let answer = OneOf::Usual(explained(env, part, service, machine, key, last)?);
+                let mut explained = explained(env, part, service, machine, key, last)?;
+                let has_tried =
+                    !refused_votes.is_empty() || last.and_then(AuditRecord::cause) == Some(Reason::MembershipEnded);
+                if has_tried && let OneOf::Usual(explanation) = &mut explained.decision {
+                    explanation.note_failed_renewal();
+                }
+                let answer = OneOf::Usual(explained);
                 return Ok(WhyReport { answer, missing_logs, read_logs, pending, refused_votes });
             }
             None if obstacle.because == "revoked" => {}

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::access::{Machines, clients_for};
+use keymesh_advisor::access::{Machines, clients_for, heirs};
 use keymesh_advisor::fleets::former_members;
 use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, outlook_for_client};
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
@@ -45,6 +45,9 @@ use crate::text::view::View;
 
 /// Maximum number of audit records that are searched for a refusal.
 const MAX_SEARCHED: usize = 10_000;
+
+const RENEWS: &str =
+    "its membership has ended; this result assumes that it renews, which its agent tries when it starts";
 
 /// An explanation with advice.
 struct Answer {
@@ -85,6 +88,9 @@ pub struct AccessExplanation {
     permitted: bool,
     /// The result, as a word.
     because: &'static str,
+    /// True if the result assumes that the machine renews its ended membership.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    must_renew: bool,
     why: Vec<String>,
     /// Changes that would lead to another result.
     next: Vec<String>,
@@ -141,12 +147,19 @@ pub fn access_of(
     let (policies, undecided) = (part.policies()?, part.undecided()?);
     let in_force = EvaluationContext::of_view(part.view(machine), policies, clock::best(env));
     let mut context = if draft.is_empty() { in_force } else { in_force.with(draft) };
+    let machines = with_assumptions(part, &context, machine, key)?;
+    let access = machine.holders.first().map(|holder| machines.access(holder.agent, key, &ApprovalLogs::default()));
+    let (must_renew, is_heir) =
+        access.as_ref().map_or((false, false), |access| (access.must_renew, access.must_inherit));
+    let mut machine = machine.clone();
+    if must_renew {
+        context.view = machines.view;
+        machine.holders.iter_mut().for_each(|holder| holder.until = None);
+    }
     // A gateway asks only for its clients.
     let client = client.or_else(|| {
         let agent = machine.holders.first().filter(|_| audited.is_none())?.agent;
-        let permitted =
-            Machines::present(&context.view, context.now).access(agent, key, &ApprovalLogs::default()).clients;
-        permitted.into_iter().chain(clients_for(context.tenant(), agent, key).map(str::to_owned)).next()
+        access?.clients.into_iter().chain(clients_for(context.tenant(), agent, key).map(str::to_owned)).next()
     });
     (context.names, context.client) = (names::principal_names(env, part.tenant()), client);
     let audit_facts = AuditFacts {
@@ -157,11 +170,35 @@ pub fn access_of(
             requests.records.into_iter().rev().find(|record| record.key == Some(key))
         },
     };
-    let mut answer = answer(&context, machine, key, &audit_facts, &undecided);
+    let mut answer = answer(&context, &machine, key, &audit_facts, &undecided);
     answer.why.extend(
         context.client.iter().map(|client| printable(&format!("the machine asks as a gateway, for client {client}"))),
     );
-    Ok(OneOf::Usual(AccessExplanation::new(&context, id, key, audited, answer)))
+    answer.why.extend(must_renew.then(|| RENEWS.to_owned()));
+    let rule = is_heir.then(|| heirs(context.tenant(), &key)).flatten();
+    answer.why.extend(rule.map(|rule| format!("it can get the key without admins: {rule}")));
+    Ok(OneOf::Usual(AccessExplanation { must_renew, ..AccessExplanation::new(&context, id, key, audited, answer) }))
+}
+
+/// Returns the machines with this one's renewal and inheritance, if these can matter. Excerpts show neither.
+fn with_assumptions(
+    part: &PartialTenant,
+    context: &EvaluationContext,
+    machine: &MachineExcerpt,
+    key: KeyId,
+) -> Result<Machines, AdminError> {
+    let owner = context.tenant().keys.get(&key).and_then(|key| key.owner.as_deref());
+    let can_matter = |holder: &Holder| {
+        let may_inherit =
+            owner.is_some_and(|owner| owner.launcher == holder.facts.launched_by && !owner.is(&holder.facts));
+        holder.facts.fleet().is_some() && (may_inherit || holder.end(context.now).is_some())
+    };
+    if machine.first_revocation().is_some() || !machine.holders.iter().any(can_matter) {
+        return Ok(Machines::present(&context.view, context.now));
+    }
+    excerpts::whole(part.tenant())?;
+    let machines = Machines::with_renewals(&context.view, [machine.instance.as_str()], context.now);
+    Ok(machines.with_heirs(key).unwrap_or(machines))
 }
 
 /// Information from the audit logs.
@@ -703,6 +740,15 @@ impl AccessExplanation {
         self.permitted
     }
 
+    /// Withdraws the assumption that the machine renews, because it ran and did not.
+    pub(crate) fn note_failed_renewal(&mut self) {
+        if std::mem::take(&mut self.must_renew) {
+            let ended = Reason::MembershipEnded;
+            self.why.retain(|why| why != RENEWS);
+            self.add_obstacle("membership-ended", vec![ended.problem().to_owned()], vec![ended.remedy().to_owned()]);
+        }
+    }
+
     /// Adds lines that do not change the result.
     pub(crate) fn add_notes(&mut self, notes: Vec<String>) {
         self.why.extend(notes);
@@ -736,6 +782,7 @@ impl AccessExplanation {
             key_path: key_path(context.tenant(), &key),
             permitted: kind == "permitted",
             because: kind,
+            must_renew: false,
             why,
             next,
             policies: explanation.map(|explanation| explanation.policies),
@@ -827,6 +874,7 @@ mod tests {
             key_path: "payments/disks/web".into(),
             permitted: false,
             because: "policy",
+            must_renew: false,
             why: vec!["permit 1 does not apply".into()],
             next: vec!["a machine with zone aws/eu-west-1a".into()],
             policies: Some(vec![policy]),

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::names::{Names, of_all_nodes};
 use keymesh_entries::excerpts::inbox::former_and_present;
+pub use keymesh_entries::excerpts::inbox::with_former;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Person;
 use keymesh_wire::ids::PrincipalId;
@@ -12,7 +14,6 @@ use super::change_set::name_of;
 use super::env::Env;
 use super::names;
 use crate::error::AdminError;
-use crate::text::names::Names;
 
 /// Finds a person by name or id among all who ever had a right in the document.
 ///
@@ -45,26 +46,21 @@ pub fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
     known.filter(|person| person.principal == *who).map(|person| person.name).collect()
 }
 
-/// Adds the names of persons who have lost all rights in the document.
-pub fn with_former(names: Names, document: &Document) -> Names {
-    former_and_present(document).into_iter().fold(names, |names, person| names.with(person.principal, person.name))
-}
-
 /// Adds the names of the nodes and operators that have left the mesh.
 pub(crate) fn with_departed(names: Names, env: &Env) -> Names {
     let Ok(mesh) = env.mesh_document() else { return names };
-    let removed = mesh.document.removed_nodes().into_iter().map(|(card, _)| card);
-    let cards = mesh.mesh().former.values().chain(mesh.mesh().replaced.values()).cloned().chain(removed);
-    cards.fold(with_former(names, &mesh.document), |names, card| names.with(card.node, card.name))
+    let nodes = of_all_nodes(&mesh.document).into_iter();
+    nodes.fold(with_former(names, &mesh.document), |names, (node, name)| names.with(node, name))
 }
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::Body;
+    use keymesh_wire::body::{Body, NodeCard};
 
     use super::*;
     use crate::error::ErrorKind;
     use crate::testing::document::{TestDocument, key_of, person};
+    use crate::text::names::Names;
 
     #[test]
     fn removed_people_are_found_by_name_and_id() {
@@ -77,6 +73,35 @@ mod tests {
         assert_eq!(find(&tenant.document, "eve").expect_err("unknown").kind, ErrorKind::NotFound);
         let names = with_former(Names::of_admins(&tenant.state().admins), &tenant.document);
         assert_eq!(names.name(&key_of("bob").principal()), "bob");
+    }
+
+    #[test]
+    fn a_name_that_took_effect_beats_an_earlier_proposal() {
+        let mut tenant = TestDocument::tenant(1);
+        tenant.sign("bob", &Body::AddAdmin(Person { name: "typo".into(), ..person("dan") }));
+        let addition = tenant.sign("ann", &Body::AddAdmin(person("dan")));
+        tenant.sign("cem", &Body::Endorse(addition));
+        assert_eq!(with_former(Names::default(), &tenant.document).name(&key_of("dan").principal()), "dan");
+    }
+
+    #[test]
+    fn a_removed_node_keeps_its_name() {
+        let (mut mesh, node) = (TestDocument::mesh(), key_of("n1").principal());
+        let card = NodeCard {
+            node,
+            sealing: [1; 32],
+            name: "n1".into(),
+            zone: "aws/a".into(),
+            provider: "aws".into(),
+            mesh: vec!["127.0.0.1:1".into()],
+            door: vec!["127.0.0.1:2".into()],
+        };
+        for decision in [Body::AdmitNode(card), Body::RemoveNode(node)] {
+            let id = mesh.sign("ann", &decision);
+            mesh.sign("bob", &Body::Endorse(id));
+        }
+        assert!(mesh.document.mesh().is_some_and(|mesh| mesh.nodes.is_empty()));
+        assert_eq!(of_all_nodes(&mesh.document), [(node, "n1".to_owned())].into());
     }
 
     #[test]

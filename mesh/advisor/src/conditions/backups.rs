@@ -41,10 +41,15 @@ impl BackupProgress {
     pub fn new(reach: Option<WallTime>, lag: Millis, is_failing: bool) -> Self {
         Self { reach, lag, is_failing, failure: None, credentials_end: None }
     }
+
+    /// Returns true if the destination needs attention.
+    pub fn is_late(&self) -> bool {
+        self.is_failing || self.lag > MAX_LAG
+    }
 }
 
 pub(super) fn lagging(facts: &NodeFacts) -> Option<String> {
-    let late = (1..).zip(&facts.backups).filter(|(_, backup)| backup.is_failing || backup.lag > MAX_LAG);
+    let late = (1..).zip(&facts.backups).filter(|(_, backup)| backup.is_late());
     let describe = |(number, backup): (usize, &BackupProgress)| {
         let verb = if backup.is_failing { "cannot write to" } else { "is behind at" };
         let has = match backup.reach {

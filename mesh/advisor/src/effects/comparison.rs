@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use keymesh_mesh::evidence::tdx::Lockout;
 use keymesh_mesh::policy::Policy;
-use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::GrantedRole;
 use keymesh_mesh::view::TenantView;
 use keymesh_wire::body::{Body, EvidenceRoot, Issuer, NewClient, NewPolicy, Subject, TokenRule};
-use keymesh_wire::time::WallTime;
 
 use super::Warning;
 use crate::fleets::{Obstacle, account_of};
@@ -95,23 +93,6 @@ fn narrows((before, old): (&TenantState, &TokenRule), (after, new): (&TenantStat
     let iss = |tenant: &TenantState, rule: &TokenRule| tenant.issuer(&rule.issuer).map(|issuer| issuer.iss);
     new.claims.iter().any(|(claim, value)| old.claims.get(claim) != Some(value))
         || old.issuer != new.issuer && iss(before, old) != iss(after, new)
-}
-
-/// Returns the active members of fleets that can renew only in the first state. The state does not show the claims of their tokens.
-pub(super) fn cannot_renew(before: &TenantState, after: &TenantState, now: WallTime) -> Vec<String> {
-    let [open_before, open_after] = [before, after].map(|tenant| {
-        let open = tenant.fleets.iter().filter(|(_, fleet)| Obstacle::of_fleet(tenant, fleet).is_empty());
-        open.map(|(name, fleet)| (name.as_str(), account_of(&fleet.definition))).collect::<BTreeSet<_>>()
-    });
-    let closed = &open_before - &open_after;
-    let machines = after.enrolments.iter().take_while(|_| !closed.is_empty()).filter(|(_, enrolment)| {
-        enrolment.holders.values().any(|claim| {
-            let account = format!("{}:{}", claim.facts.provider, claim.facts.account);
-            claim.facts.fleet().is_some_and(|fleet| closed.contains(&(fleet, account)))
-                && RefusalReason::of_machine(after, claim, now).is_none()
-        })
-    });
-    machines.map(|(instance, _)| instance.clone()).collect()
 }
 
 fn of_policy(before: &TenantState, after: &Arc<TenantView>, known: &KnownNames<'_>, new: &NewPolicy) -> Vec<Warning> {

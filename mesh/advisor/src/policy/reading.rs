@@ -22,6 +22,7 @@ pub(super) struct Reading {
     /// True if trying a few values of each attribute shows whether the rule can apply. This is so if attributes are
     /// compared only with literals.
     pub is_simple: bool,
+    reads_claims: bool,
 }
 
 /// Facts that the sample instances lack.
@@ -43,28 +44,42 @@ const UNTRIED: &[&str] = &[
 
 /// The values that the rules of a text name. Comments and annotations do not count.
 #[derive(Debug, Default)]
-pub struct NamedValues(Vec<(String, String)>);
+pub struct NamedValues {
+    values: Vec<(String, String)>,
+    reads_claims: bool,
+}
 
 impl NamedValues {
     /// Reads a policy. An invalid one names nothing.
     pub fn of(text: &str) -> Self {
         let Ok(policy) = keymesh_mesh::policy::Policy::parse(text) else { return Self::default() };
-        Self(policy.policies().filter_map(Reading::of).flat_map(|reading| reading.values).collect())
+        Self::of_rules(policy.policies())
     }
 
     /// Reads only the permits of a policy.
     pub(crate) fn of_permits(policy: &keymesh_mesh::policy::Policy) -> Self {
         let permits = policy.policies().filter(|rule| rule.effect() == cedar_policy::Effect::Permit);
-        Self(permits.filter_map(Reading::of).flat_map(|reading| reading.values).collect())
+        Self::of_rules(permits)
+    }
+
+    fn of_rules<'p>(rules: impl Iterator<Item = &'p Policy>) -> Self {
+        let readings: Vec<Reading> = rules.filter_map(Reading::of).collect();
+        let reads_claims = readings.iter().any(|reading| reading.reads_claims);
+        Self { values: readings.into_iter().flat_map(|reading| reading.values).collect(), reads_claims }
+    }
+
+    /// Returns true if a rule reads `context.claimed`, which has the names of keys.
+    pub fn reads_claims(&self) -> bool {
+        self.reads_claims
     }
 
     /// Returns the values that rules compare with an attribute such as `launched_by`, or their objects of a kind such as `Key`.
     pub fn of_attribute<'v>(&'v self, attribute: &'v str) -> impl Iterator<Item = &'v str> {
-        self.0.iter().filter(move |(name, _)| name == attribute).map(|(_, value)| value.as_str())
+        self.values.iter().filter(move |(name, _)| name == attribute).map(|(_, value)| value.as_str())
     }
 
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(_, value)| value.as_str())
+        self.values.iter().map(|(_, value)| value.as_str())
     }
 }
 
@@ -110,6 +125,7 @@ impl Reading {
             self.values.push(("attested_by".to_owned(), EvidenceKind::TdxQuote.to_string()));
         }
         self.is_simple &= !attribute_name.is_some_and(|name| UNTRIED.contains(&name));
+        self.reads_claims |= attribute_name.unwrap_or(operator) == "claimed";
         let sides = || Some((operands.get("left")?, operands.get("right")?));
         match operator {
             "==" | "!=" | "contains" => {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keymesh_advisor::assessment;
+use keymesh_advisor::names::Names;
 use keymesh_advisor::paths::{joined, keyring_path};
 use keymesh_advisor::proposal::PolicyOrder;
 use keymesh_advisor::proposal::list::Proposal;
@@ -126,11 +127,19 @@ pub fn deleted(document: &Document) -> Vec<DeletedInKeyring> {
     keyrings.into_values().collect()
 }
 
+/// Adds the names of persons who have lost all rights in the document.
+pub fn with_former(names: Names, document: &Document) -> Names {
+    former_and_present(document).into_iter().fold(names, |names, person| names.with(person.principal, person.name))
+}
+
 /// Returns everyone whom a valid statement made an admin or gave a role. A person appears once for each such statement.
 pub fn former_and_present(document: &Document) -> Vec<Person> {
     let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
     let counts = |index: &&usize| authority.is_valid(**index) || authority.is_quarantined(**index);
-    let bodies = graph.frame().iter().filter(counts).filter_map(|index| graph.entries()[*index].statement.body());
+    let mut counted = Vec::from_iter(graph.frame().iter().filter(counts));
+    // Readers use the first entry of each person, which must not have a name that was only proposed.
+    counted.sort_by_key(|index| !authority.is_effective(**index));
+    let bodies = counted.into_iter().filter_map(|index| graph.entries()[*index].statement.body());
     let named = |body: &Body| match body {
         Body::MeshGenesis(genesis) => genesis.founders.clone(),
         Body::TenantGenesis(genesis) => genesis.admins.clone(),

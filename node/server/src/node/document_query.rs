@@ -4,7 +4,7 @@ use keymesh_advisor::names::Names;
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_entries::changes::{self, Change};
 use keymesh_entries::document::{decisions, stage, statements};
-use keymesh_entries::excerpts::inbox::InboxExcerpt;
+use keymesh_entries::excerpts::inbox::{InboxExcerpt, with_former};
 use keymesh_entries::excerpts::policies::PolicyExcerpt;
 use keymesh_entries::excerpts::summary::{Presence, PresenceQuery};
 use keymesh_entries::{custody, revocations};
@@ -64,10 +64,10 @@ impl DocumentQuery {
             Self::Inbox(to) => drop(to.send(InboxExcerpt::limited(document))),
             Self::Policies(to) => drop(to.send(PolicyExcerpt::of(document))),
             Self::Presence(author, query, to) => drop(to.send(Presence::of(document, &author, &query))),
-            Self::Changes(names, to) => drop(to.send(changes::latest(document, &names))),
+            Self::Changes(names, to) => drop(to.send(changes::latest(document, &with_former(names, document)))),
             Self::Proposals(ids, names, to) => {
                 let mesh = document.tenant().and_then(|tenant| replica.document(&tenant.mesh.into())?.mesh());
-                drop(to.send(changes::proposals(document, &ids, mesh, &names)));
+                drop(to.send(changes::proposals(document, &ids, mesh, &with_former(names, document))));
             }
         }
     }

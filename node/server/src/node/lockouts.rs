@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::View;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
+use keymesh_wire::ids::{KeyId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -39,7 +39,10 @@ pub struct Lockouts {
 struct Refusals {
     /// The hash of the policies that refused. Other policies may have repaired the fault.
     policies: u64,
-    times: BTreeMap<Request, WallTime>,
+    /// The time of each last refusal, and the policies that decided it.
+    times: BTreeMap<Request, (WallTime, Vec<StatementId>)>,
+    /// The policies that the log has named.
+    logged: BTreeSet<StatementId>,
 }
 
 impl Default for Lockouts {
@@ -62,6 +65,13 @@ impl Lockouts {
     /// Returns the tenants whose present policies have locked out machines.
     pub fn tenants(&self, view: &View, now: WallTime) -> BTreeSet<TenantId> {
         self.tenants_under(|tenant| self.policies(view, tenant), now)
+    }
+
+    /// Returns the policies that forbade a tenant's refused requests, or lacked a permit for them.
+    pub(crate) fn refusing_policies(&self, tenant: &TenantId) -> BTreeSet<StatementId> {
+        let refused = self.lock();
+        let refusals = refused.get(tenant).into_iter().flat_map(|refusals| refusals.times.values());
+        refusals.flat_map(|(_, policies)| policies).copied().collect()
     }
 
     fn note_under(&self, record: &AuditRecord, policies: impl FnOnce(&TenantId) -> Option<u64>) {
@@ -87,11 +97,16 @@ impl Lockouts {
             let refusals = refused.entry(tenant).or_default();
             if std::mem::replace(&mut refusals.policies, policies) != policies {
                 refusals.times.clear();
+                refusals.logged.clear();
             }
             if refusals.times.len() >= MAX_REFUSALS {
                 refusals.times.pop_first();
             }
-            refusals.times.insert(request, record.time);
+            refusals.times.insert(request, (record.time, record.policies.clone()));
+            // Every client can read the condition, so only the log names the policy.
+            for policy in record.policies.iter().filter(|policy| refusals.logged.insert(**policy)) {
+                tracing::warn!(%tenant, %policy, "a policy refuses a machine that got the same key before");
+            }
             self.has_refused.store(true, Ordering::Relaxed);
         }
     }
@@ -99,7 +114,7 @@ impl Lockouts {
     fn tenants_under(&self, policies: impl Fn(&TenantId) -> Option<u64>, now: WallTime) -> BTreeSet<TenantId> {
         let mut refused = self.lock();
         refused.retain(|tenant, refusals| {
-            refusals.times.retain(|_, time| now.distance(*time) < LIFETIME);
+            refusals.times.retain(|_, (time, _)| now.distance(*time) < LIFETIME);
             !refusals.times.is_empty() && policies(tenant) == Some(refusals.policies)
         });
         self.has_refused.store(!refused.is_empty(), Ordering::Relaxed);
@@ -145,6 +160,7 @@ mod tests {
             record.tenant = Some(TenantId::from_bytes([3; 32]));
             (record.asker, record.key) =
                 (Some(PrincipalId::from_bytes([*agent; 32])), Some(KeyId::from_bytes([4; 32])));
+            record.policies = vec![StatementId::from_bytes([*agent; 32])];
             refusal.inspect(|reason| record.refuse(*reason, "refused"));
             lockouts.note_under(&record, |_| Some(1));
         }
@@ -162,6 +178,13 @@ mod tests {
         assert!(!counts(&[(1, None), (2, Some(Reason::NoPermit))]), "it never had the key");
         assert!(!counts(&[(1, None), (1, Some(Reason::KeySuspended))]));
         assert!(!counts(&[(1, None), (1, Some(Reason::NoPermit)), (1, None)]));
+    }
+
+    #[test]
+    fn a_tenant_learns_only_its_own_policies_that_lock_machines_out() {
+        let lockouts = after(&[(1, None), (1, Some(Reason::Forbidden)), (2, Some(Reason::Forbidden))]);
+        let found = [3, 9].map(|tenant| lockouts.refusing_policies(&TenantId::from_bytes([tenant; 32])));
+        assert_eq!(found, [[StatementId::from_bytes([1; 32])].into(), BTreeSet::new()]);
     }
 
     #[test]

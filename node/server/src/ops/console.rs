@@ -9,13 +9,15 @@ mod waiting;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use keymesh_advisor::access::{Access, Machines, purpose};
+use keymesh_advisor::access::{Access, Machines, holders, purpose};
+use keymesh_advisor::fleets::Obstacle;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::proposal::GatheredDetails;
-use keymesh_advisor::proposal::Lines;
+use keymesh_advisor::proposal::{Details, Lines};
 use keymesh_entries::visible_part::VisiblePart;
 use keymesh_mesh::release::QuoteStatus;
+use keymesh_mesh::state::tenant::Fleet;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::api::ConsoleLink;
@@ -54,6 +56,13 @@ impl VisibleTenant {
     /// Returns the visible part. Only a whole tenant contains machines and revocations.
     pub fn state(&self) -> &TenantState {
         self.0.tenant()
+    }
+
+    /// Returns `None` if machines can enrol in a fleet. The reasons can name other teams' fleets, so a part of a tenant has none.
+    pub(crate) fn obstacles_of(&self, fleet: &Fleet) -> Option<Vec<Obstacle>> {
+        let (VisiblePart::Whole(whole) | VisiblePart::Part { whole, .. }) = &self.0;
+        let all = Some(Obstacle::of_fleet(whole.tenant(), fleet)).filter(|all| !all.is_empty())?;
+        Some(if self.whole().is_some() { all } else { Vec::new() })
     }
 
     /// Returns the tenant if the visitor may see all of it.
@@ -187,11 +196,19 @@ impl Node {
         caller: &Caller,
         ids: Vec<StatementId>,
     ) -> Result<Vec<(Change, Lines)>, WireError> {
+        let assessed = self.assessed_proposals(caller, ids).await?;
+        Ok(assessed.into_iter().map(|(change, details)| (change, details.lines)).collect())
+    }
+
+    /// Like [`Node::proposals`], with all details.
+    pub(crate) async fn assessed_proposals(
+        &self,
+        caller: &Caller,
+        ids: Vec<StatementId>,
+    ) -> Result<Vec<(Change, Details)>, WireError> {
         let proposals = self.proposals(caller, ids).await?.into_iter();
-        self.search(move || {
-            proposals.map(|(change, details)| (change, details.finish_at(clock::wall()).lines)).collect()
-        })
-        .await
+        self.search(move || proposals.map(|(change, details)| (change, details.finish_at(clock::wall()))).collect())
+            .await
     }
 
     /// Returns the names of nodes and people, for callers who may see the whole tenant.
@@ -201,6 +218,7 @@ impl Node {
             Some(DocumentState::Mesh(mesh)) => Names::of_mesh(mesh),
             Some(DocumentState::Tenant(_)) | None => Names::default(),
         };
+        let names = self.node_names.load().iter().fold(names, |names, (id, name)| names.with(*id, name.clone()));
         Ok(names.with_tenant(tenant.tenant()))
     }
 
@@ -260,11 +278,9 @@ fn openers_of(
     wants: impl Fn(&InstanceFacts) -> bool,
     now: WallTime,
 ) -> (Openers, Vec<String>) {
-    let known = tenant.tenant().keys.get(&key);
-    let borrowers = known.iter().flat_map(|key| &key.tenure).flat_map(|tenure| tenure.loans.keys());
-    let holders = known.and_then(|key| key.owner.as_deref()).into_iter().chain(borrowers);
-    let (all, mut purposes) =
-        (Machines::with_renewals(tenant, holders.map(|one| one.instance.as_str()), now), Vec::new());
+    let all =
+        Machines::with_renewals(tenant, tenant.tenant().keys.get(&key).into_iter().flat_map(|key| holders(key)), now);
+    let (all, mut purposes) = (all.with_heirs(key).unwrap_or(all), Vec::new());
     // How often nodes used approvals is in all of their logs, and this node has only its own.
     let (logs, mut found) = (ApprovalLogs::default(), Openers::default());
     let machines =
@@ -275,14 +291,12 @@ fn openers_of(
             break;
         }
         found.examined += 1;
-        let Access { outlook, clients, must_renew, .. } = all.access(*agent, key, &logs);
+        let Access { outlook, clients, must_renew, must_inherit, .. } = all.access(*agent, key, &logs);
         if outlook.refused.is_none() {
             let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
-            purposes.push(purpose(
-                if is_for_volumes { "volumes" } else { "volumes and services" },
-                &clients,
-                must_renew,
-            ));
+            let own = if is_for_volumes { "volumes" } else { "volumes and services" };
+            let heir = if must_inherit { ", as an heir" } else { "" };
+            purposes.push(purpose(&format!("{own}{heir}"), &clients, must_renew));
             found.machines.push(Opener { facts: facts.clone(), is_for_volumes });
         } else if !outlook.unknown.is_empty() {
             found.uncertain += 1;

@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use keymesh_advisor::names;
 use keymesh_client::system::randomness;
 use keymesh_entries::members::MemberProof;
 use keymesh_mesh::archive::Archive;
@@ -271,6 +272,7 @@ impl Core {
         let document = self.replica.document(&mesh);
         self.node.membership.store(Arc::new(MemberProof::of(&self.replica, self.node.mesh, &statements)));
         self.node.mesh_state.store(document.map(|document| document.state().clone()));
+        self.node.node_names.store(Arc::new(document.map(names::of_all_nodes).unwrap_or_default()));
         let standing = document.map(|document| document.standing(&self.node.me)).unwrap_or_default();
         self.node.health.standing.store(Arc::new(standing));
         let backup = document.and_then(|document| document.state().backup()).map_or(0, |backup| backup.created.0);

@@ -6,7 +6,7 @@ use std::{fs, thread};
 use serde_json::Value;
 
 use super::fleets::{FLEET, TEST, join, numbers, pick, start};
-use super::{Step, production, time};
+use super::{Step, production, reports, time};
 use crate::error::TestnetError;
 use crate::fleet::{Account, FleetMachine};
 use crate::lives::commands::words;
@@ -54,8 +54,23 @@ pub(super) fn ask(life: &mut Life, machine: &FleetMachine, line: &str) -> Result
         Check::Refusal.require(!agent.run(words(line))?.succeeded(), format!("{instance} needs no decision"))?;
         let inbox = life.look("inbox")?.value;
         let request = list(&inbox["disks"]).iter().find(|request| request["machine"]["instance"] == *instance);
-        request.cloned().ok_or_else(|| Check::Effect.fault(format!("the inbox lacks {instance}: {inbox}")))
+        let request = request.ok_or_else(|| Check::Effect.fault(format!("the inbox lacks {instance}: {inbox}")))?;
+        compare_heir(life, instance, request).map(|()| request.clone())
     })
+}
+
+/// Checks that a machine is listed as an heir if custodians only wait for the owner's silence, and never without the fleet's rule.
+fn compare_heir(life: &Life, instance: &str, request: &Value) -> Result<(), Fault> {
+    let inherits = !request["inherits_at"].is_null();
+    // With the rule, a report cannot know that a disk is only a copy.
+    if request["wants"] != "key" || life.model.is_production && !inherits {
+        return Ok(());
+    }
+    for key in request["keys"].as_object().into_iter().flat_map(|keys| keys.keys()) {
+        let is_true = reports::is_listed(life, "heirs", instance, key)? == inherits;
+        Check::Effect.require(is_true, format!("the heirs in `report access` contradict {request}"))?;
+    }
+    Ok(())
 }
 
 /// A member's disk moves to a new machine, and the member gets an empty one under the same name.

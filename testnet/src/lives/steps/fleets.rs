@@ -5,6 +5,7 @@ use std::fs;
 
 use keymesh_wire::time::Millis;
 
+use super::reports::compare_access;
 use super::{Step, disks, production};
 use crate::error::TestnetError;
 use crate::fleet::{Account, FleetMachine};
@@ -121,6 +122,14 @@ pub fn check(life: &Life) -> Result<(), Fault> {
     Ok(())
 }
 
+/// Checks the predictions about members that have not run for a while. [`check`] then makes their requests.
+pub(super) fn predict_access(life: &Life) -> Result<(), Fault> {
+    for (number, member) in life.model.members.iter().filter(|_| !life.model.awaits_recovery) {
+        compare_access(life, &start(life, *number)?.instance, &member.key, !member.is_revoked)?;
+    }
+    Ok(())
+}
+
 /// Gives the machines a join file with the present nodes.
 pub fn reconnect(life: &mut Life) -> Result<(), Fault> {
     numbers(&life.model, |_| true).into_iter().try_for_each(|number| join(life, number))
@@ -167,10 +176,12 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
         let key = life.soon(|| Ok(agent.json(words(&line))?))?.text("/key")?;
         let why = life.keymesh("ann").run(["why", instance])?;
         Check::Why.require(why.succeeded(), format!("{instance} has borrowed {key}, but {}", why.failed()))?;
+        compare_access(life, instance, &key, true)?;
         life.must_endorse(&format!("key lend {key} {instance} --end"))?;
-        return life.soon(|| {
+        life.soon(|| {
             Check::Refusal.require(!agent.run(words(TEST))?.succeeded(), format!("{instance} keeps the borrowed key"))
-        });
+        })?;
+        return compare_access(life, instance, &key, false);
     }
     let member = life.model.members.remove(&old).unwrap_or_default();
     life.model.members.insert(new, member);

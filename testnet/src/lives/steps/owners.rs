@@ -1,6 +1,7 @@
 //! A machine gets a key as its owner, which then moves to another one. An admin launches both, so no other permit covers them.
 
 use super::Step;
+use super::reports::compare_access;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FIRST_KEY, Key, KeyState};
@@ -25,7 +26,9 @@ fn run(life: &mut Life) -> Result<(), Fault> {
         let got = life.soon(|| life.get(owner, &path, None))?;
         Check::Lost.require(got.hex == version.hex, format!("{owner} gets other bytes for {path}"))?;
         Check::Refusal.require(life.get(owner, FIRST_KEY, None).is_err(), format!("{owner} gets {FIRST_KEY}"))?;
-        life.soon(|| Check::Refusal.require(life.get(other, &path, None).is_err(), format!("{other} gets {path}")))
+        life.soon(|| Check::Refusal.require(life.get(other, &path, None).is_err(), format!("{other} gets {path}")))?;
+        compare_access(life, &format!("join:{owner}"), &path, true)?;
+        compare_access(life, &format!("join:{other}"), &path, false)
     };
     only(life, &first, &next)?;
     life.must_agree(&format!("key assign {path} {next} --permit"))?;

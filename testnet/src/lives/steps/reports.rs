@@ -2,11 +2,28 @@
 
 use super::{Step, machines};
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::Life;
+use crate::lives::life::{Life, list};
 use crate::lives::model::{FIRST_KEY, NodeState};
 use crate::testnet::TIMEOUT;
 
 pub const STEPS: &[Step] = &[Step { name: "ask-who", weight: |model| model.weight(true, 3), run: ask_who }];
+
+/// Returns true if `report access` has a machine in a list about a key: `access` or `heirs`.
+pub(super) fn is_listed(life: &Life, kind: &str, instance: &str, key: &str) -> Result<bool, Fault> {
+    let report = life.look(&format!("report access {key}"))?;
+    Ok(list(&report.value[kind]).iter().any(|entry| entry["instance"] == instance))
+}
+
+/// Checks that `report access` and `why` agree with the result of a real request.
+pub(super) fn compare_access(life: &Life, instance: &str, key: &str, gets: bool) -> Result<(), Fault> {
+    let truth = format!("{instance} {} {key}", if gets { "gets" } else { "does not get" });
+    life.soon(|| {
+        let is_true = is_listed(life, "access", instance, key)? == gets;
+        Check::Effect.require(is_true, format!("{truth}, but `report access` says the opposite"))?;
+        let why = life.keymesh("ann").run(["why", instance, key])?;
+        Check::Why.require(why.succeeded() == gets, format!("{truth}, but {}", why.failed()))
+    })
+}
 
 /// Compares `keymesh who` with what a new machine got, because the requests of others are not all known.
 fn ask_who(life: &mut Life) -> Result<(), Fault> {

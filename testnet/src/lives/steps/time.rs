@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Step;
+use super::{Step, fleets};
 use crate::clock;
 use crate::lives::fault::Fault;
 use crate::lives::life::Life;
@@ -13,7 +13,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "months-pass",
         weight: |model| 2 + model.unfinished(),
-        run: |life| pass(life, 31 + life.dice.below(170, "days")),
+        run: |life| pass(life, 31 + life.dice.below(170, "days")).and_then(|()| fleets::predict_access(life)),
     },
 ];
 

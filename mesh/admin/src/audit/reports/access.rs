@@ -1,5 +1,6 @@
 //! Report on who could get a key, now or in a past period, according to [`Machines::access`].
 
+mod heirs;
 mod key_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
+use self::heirs::Heir;
 use self::key_groups::KeyGroups;
 use super::{Entries, Report, Section, Sources};
 use crate::error::AdminError;
@@ -49,6 +51,8 @@ const OMITTED: &str =
 pub struct AccessEntries {
     pub access: Vec<AccessEntry>,
     pub former_access: Vec<FormerAccess>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub heirs: Vec<Heir>,
 }
 
 /// An instance that would get a key now.
@@ -109,7 +113,7 @@ impl AccessEntries {
                 "Instances that received a key or a part of it but would not get it now; open volumes stay open",
             )
         };
-        vec![
+        let mut sections = vec![
             Section {
                 title: allowed.to_owned(),
                 columns: vec!["KEY", "INSTANCE", "ZONE", "LAUNCHER", "FOR", "LAST RELEASE"],
@@ -122,7 +126,9 @@ impl AccessEntries {
                 rows: self.former_access.iter().map(former).collect(),
                 empty: "none",
             },
-        ]
+        ];
+        sections.extend(heirs::section(&self.heirs));
+        sections
     }
 }
 
@@ -198,7 +204,7 @@ impl Search<'_> {
         self.has_gaps |= !outlook.unknown.is_empty();
         let bound = view.agents.get(&agent).and_then(|bound| bound.values().next());
         let Some(facts) = bound.map(|bound| &bound.claim.facts).filter(|_| outlook.refused.is_none()) else {
-            // A client can be limited to some keys, so a gateway's refusal says nothing about the others.
+            // A gateway may still get the keyring's other keys, because each client can have its own list of keys.
             let tenant = view.tenant();
             let is_gateway = tenant.keys.get(&key).is_some_and(|key| tenant.is_gateway_of(&key.keyring, &agent));
             return Ok(outlook.refused.filter(|_| !is_gateway));
@@ -270,30 +276,30 @@ fn all_members(document: &Document) -> BTreeSet<&str> {
     members.collect()
 }
 
-/// Evaluates the present machines, and the former ones among these `members` of fleets.
+/// Evaluates the present machines, and the former ones among these `members` of fleets. Also returns the heirs, if they can be listed.
 fn search<'k>(
     sources: &Sources,
     keys: &'k [KeyId],
     members: &BTreeSet<&str>,
     logs: &ApprovalLogs,
-) -> Result<Search<'k>, AdminError> {
+) -> Result<(Search<'k>, Option<Vec<Heir>>), AdminError> {
     let (mut search, document) =
         (Search { keys, found: BTreeMap::new(), decisions: 0, has_gaps: false }, &sources.held.document);
     if let Some(until) = sources.until {
-        return search.evaluate_period(document, members, sources.since, until).map(|()| search);
+        return search.evaluate_period(document, members, sources.since, until).map(|()| (search, None));
     }
     let Some(view) = TenantView::build(document.state(), None, Ciphertexts::default(), &mut BTreeMap::new()) else {
         unreachable!("fetched as a tenant's document and checked to be one")
     };
     let machines = Machines::with_renewals(&Arc::new(view), members.iter().copied(), sources.now);
-    search.evaluate(&machines, machines.view.agents.keys(), logs).map(|()| search)
+    search.evaluate(&machines, machines.view.agents.keys(), logs).map(|()| (search, heirs::find(&machines, keys, logs)))
 }
 
 pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) -> Result<Report, AdminError> {
     let tenant = sources.held.tenant();
     let keys = keys.unwrap_or_else(|| tenant.keys.keys().copied().collect());
     let members = all_members(&sources.held.document);
-    let (search, omitted) = match search(sources, &keys, &members, logs) {
+    let ((search, inheriting), omitted) = match search(sources, &keys, &members, logs) {
         Err(_) if members.iter().any(|id| !tenant.enrolments.contains_key(*id)) => {
             (search(sources, &keys, &BTreeSet::new(), logs)?, Some(OMITTED.to_owned()))
         }
@@ -338,7 +344,8 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
         format!("leased keys can also be read by root on the nodes that lease them: {lessees}")
     });
     let heirs = BTreeSet::from_iter(keys.iter().filter_map(|key| heirs(tenant, key)));
-    let entries = AccessEntries { access, former_access };
+    let unlisted = (inheriting.is_none() && !heirs.is_empty()).then(|| heirs::UNLISTED.to_owned());
+    let entries = AccessEntries { access, former_access, heirs: inheriting.unwrap_or_default() };
     Ok(Report {
         sections: entries.sections(sources.until.is_some()),
         notes: search
@@ -348,6 +355,7 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
             .chain(omitted)
             .chain(halted)
             .chain(heirs)
+            .chain(unlisted)
             .chain(readers)
             .collect(),
         entries: Entries { access: Some(entries), ..Entries::default() },

@@ -126,7 +126,7 @@ fn access() -> Report {
         must_renew: false,
     };
     let former = FormerAccess { key, key_path, instance: instance(), last_release: NOW };
-    let entries = AccessEntries { access: vec![entry], former_access: vec![former] };
+    let entries = AccessEntries { access: vec![entry], former_access: vec![former], heirs: Vec::new() };
     let sections = entries.sections(false);
     Report { sections, entries: Entries { access: Some(entries), ..Entries::default() }, ..Report::default() }
 }

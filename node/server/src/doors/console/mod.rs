@@ -191,8 +191,10 @@ impl Shared {
     /// Returns how pages name a visitor.
     fn person(&self, visitor: &Visitor) -> String {
         let view = self.node.view();
-        let known =
-            view.tenants.get(&visitor.tenant).map(|held| person(held.tenant(), &view.members, &visitor.principal));
+        let known = view
+            .tenants
+            .get(&visitor.tenant)
+            .map(|held| person(held.tenant(), &self.node.node_names.load(), &visitor.principal));
         visitor.account.clone().or(known).unwrap_or_else(|| visitor.principal.to_string())
     }
 

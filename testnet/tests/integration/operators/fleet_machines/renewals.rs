@@ -79,12 +79,17 @@ fn exactly_the_announced_members_lose_their_keys_after_a_term() {
         ok(&machine, "renew");
         let warnings = scene.admin(&format!("fleet add web {option}"))["command_warnings"].to_string();
         let end = end(&machine);
-        // On a busy computer, the term can end before the command has assessed the change.
-        let named = if wall_now().0 < end { &machine.instance } else { "cannot renew" };
-        assert_eq!(warnings.contains(named), loses, "{warnings}");
+        assert_eq!(warnings.contains(&machine.instance), loses, "{warnings}");
         thread::sleep(Duration::from_millis((end + 500).saturating_sub(wall_now().0)));
         let report = scene.admin("report access");
         assert_eq!(report["access"].to_string().contains("must_renew"), !loses, "{report}");
+        let why = scene.mesh.net.cli_as("admin").run(["--tenant", "acme", "why", &machine.instance]).expect("it runs");
+        assert_eq!(why.succeeded(), !loses, "{}", why.failed());
+        fs::write(scene.mesh.net.dir.join("none.cedar"), "forbid (principal, action, resource);").expect("written");
+        let check = ["--tenant", "acme", "policy", "check", "default/web", "--file", "none.cedar"];
+        let effects =
+            scene.mesh.net.cli_as("admin").working_in(&scene.mesh.net.dir).run(check).expect("it runs").printed().value;
+        assert_eq!(effects.to_string().contains(&machine.instance), !loses, "{effects}");
         if loses { fails(&machine, TEST, "fleet-account") } else { drop(ok(&machine, TEST)) }
     }
 }

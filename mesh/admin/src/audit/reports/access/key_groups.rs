@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::access::holders;
+use keymesh_advisor::policy::NamedValues;
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
@@ -22,22 +24,17 @@ pub(super) struct KeyGroups<'t> {
 
 impl<'t> KeyGroups<'t> {
     pub fn of(tenant: &'t TenantState, keys: &[KeyId]) -> Self {
-        let texts = || tenant.policies.values().flatten().map(|head| head.text.as_str());
-        // An escape can hide an id or an attribute.
-        let is_obscure = texts().any(|text| text.contains("\\u") || text.contains("\\x"));
-        let is_in_word = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
-        let words: BTreeSet<&str> = texts().flat_map(|text| text.split(|letter| !is_in_word(letter))).collect();
+        let policies = Vec::from_iter(tenant.policies.values().flatten().map(|head| NamedValues::of(&head.text)));
+        let values: BTreeSet<&str> = policies.iter().flat_map(NamedValues::all).collect();
         let (named, by_keyring, held, approved) = Default::default();
-        let mut groups = Self { named, by_keyring, held, approved, reads_names: words.contains("claimed") };
+        let mut groups =
+            Self { named, by_keyring, held, approved, reads_names: policies.iter().any(NamedValues::reads_claims) };
         for (id, key) in keys.iter().filter_map(|id| Some((*id, tenant.keys.get(id)?))) {
-            match is_obscure || words.contains(id.to_string().as_str()) {
+            match values.contains(id.to_string().as_str()) {
                 true => groups.named.push(id),
                 false => groups.by_keyring.entry(key.keyring).or_default().push(id),
             }
-            let borrowers = key.tenure.iter().flat_map(|tenure| tenure.loans.keys());
-            for holder in key.owner.as_deref().into_iter().chain(borrowers) {
-                groups.held.entry(&holder.instance).or_default().push(id);
-            }
+            holders(key).for_each(|holder| groups.held.entry(holder).or_default().push(id));
         }
         let chosen = BTreeSet::from_iter(keys);
         for (agent, key) in tenant.approvals.keys().filter(|(_, key)| chosen.contains(key)) {
@@ -68,12 +65,8 @@ impl<'t> KeyGroups<'t> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use keymesh_advisor::access::Machines;
     use keymesh_advisor::outlook::{ApprovalLogs, outlook};
-    use keymesh_mesh::cold_store::Ciphertexts;
-    use keymesh_mesh::view::TenantView;
     use keymesh_wire::body::{Body, NewPolicy, Scope};
 
     use super::super::Search;
@@ -90,13 +83,17 @@ mod tests {
             "permit (principal, action, resource); forbid (principal, action, resource) when {{ context.claimed.key == {name:?} }};"
         );
         let one_for_all = format!("{owners} permit (principal, action, resource == Key::\"{}\");", keys[5]);
-        for (text, pairs, most) in [(owners.to_owned(), 12, 24), (one_for_all, 23, 36), (all_but_one, 132, 144)] {
+        let commented = format!("// see C:\\users, and {}\n{owners}", keys[5]);
+        let escaped = one_for_all.replace("key_", "\\u{6b}ey_");
+        for (text, pairs, most) in [
+            (commented, 12, 24),
+            (escaped, 23, 36),
+            (owners.to_owned(), 12, 24),
+            (one_for_all, 23, 36),
+            (all_but_one, 132, 144),
+        ] {
             fleet.decide(&Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text }));
-            let view = TenantView::build(fleet.document().state(), None, Ciphertexts::default(), &mut BTreeMap::new());
-            let mut view = view.expect("a tenant");
-            // The test's root has no real shares, so let it need none.
-            view.sharings.extend(fleet.state().live_roots().map(|root| (root.id, Vec::new())));
-            let (view, logs) = (Arc::new(view), ApprovalLogs::new([], []));
+            let (view, logs) = (fleet.view(), ApprovalLogs::new([], []));
             let mut search = Search { keys: &keys, found: BTreeMap::new(), decisions: 0, has_gaps: false };
             search.evaluate(&Machines::present(&view, day(1)), view.agents.keys(), &logs).expect("few enough");
             let every = keys.iter().flat_map(|key| view.agents.keys().map(|agent| (*key, *agent)));

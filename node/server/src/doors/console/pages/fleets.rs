@@ -1,12 +1,13 @@
-//! The members of fleets, with their disks, this node's news of them, and what waits.
+//! The fleets with their rules, and their members with their disks, this node's news of them, and what waits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use keymesh_advisor::fleets::{Obstacle, who_can_enrol};
 use keymesh_advisor::paths::key_path;
 use keymesh_mesh::custody::succession::member;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::Enrolment;
+use keymesh_mesh::state::tenant::{Enrolment, Fleet};
 use keymesh_wire::disks::{DiskReport, DiskRequests, Sighting, Wish};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::WireError;
@@ -19,7 +20,9 @@ use super::{Reply, Visit};
 use crate::clock;
 use crate::doors::console::layout::Page;
 use crate::doors::console::list::{Column, List, Rows};
-use crate::doors::console::parts::{Tone, ago, badge, gaps, machine, message, short_name, span, table, time_in};
+use crate::doors::console::parts::{
+    Tone, ago, badge, gaps, machine, message, name, sentence, short_name, span, table, time_in,
+};
 
 static MEMBERS: List<6> = List {
     id: "members",
@@ -47,7 +50,8 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let page = |rows: &Rows<6>| {
         let commands = vec![visit.command("fleet list"), visit.command("inbox")];
         let is_told = visit.state().live_roots().any(|root| root.has_custodian(&visit.node.me));
-        Page::new("fleets", "Fleets", commands, content(visit.state(), rows, is_told, visit.now))
+        let fleets = fleets(visit.state(), |fleet| visit.tenant.obstacles_of(fleet));
+        Page::new("fleets", "Fleets", commands, html! { (fleets) (members(rows, is_told, visit.now)) })
     };
     Ok(Reply::of(&rows.await?, page))
 }
@@ -112,16 +116,31 @@ fn waits(
     all
 }
 
-/// `is_told` is true for a custodian, to which the other nodes forward the machines' reports.
-pub(super) fn content(state: &TenantState, rows: &Rows<6>, is_told: bool, now: WallTime) -> Markup {
-    let fleet = |name: &String| {
-        let rule = state
-            .inheritance
-            .get(name)
-            .map(|after| format!("automatically, once the owner is silent for {}", span(*after)));
-        [short_name(name), html! { (rule.unwrap_or_else(|| "when admins decide".to_owned())) }]
+pub(super) fn fleets(state: &TenantState, obstacles: impl Fn(&Fleet) -> Option<Vec<Obstacle>>) -> Markup {
+    let row = |(called, fleet): (&String, &Fleet)| {
+        let closed = obstacles(fleet);
+        let who = html! {
+            div.reason {
+                @if let Some(obstacles) = &closed {
+                    p.bad { "No machine can enrol or renew now." }
+                    @for obstacle in obstacles { p.bad { (sentence(&obstacle.to_string())) "." } }
+                }
+                p.quiet[closed.is_some()] { (sentence(&who_can_enrol(&fleet.definition))) }
+                @if let Some(rule) = fleet.definition.cloud.rule() { p.meta { "With a token of issuer " (name(&rule.issuer)) } }
+            }
+        };
+        let rule = match state.inheritance.get(called) {
+            Some(after) => format!("automatically, once the owner is silent for {}", span(*after)),
+            None => "when admins decide".to_owned(),
+        };
+        [short_name(called), who, html! { (rule) }]
     };
-    let fleets: Vec<[Markup; 2]> = state.fleets.keys().map(fleet).collect();
+    let rows: Vec<[Markup; 3]> = state.fleets.iter().map(row).collect();
+    table("fleets", ["Fleet", "Who may enrol", "A disk's key moves"], &rows, "You see no fleet yet.")
+}
+
+/// `is_told` is true for a custodian, to which the other nodes forward the machines' reports.
+fn members(rows: &Rows<6>, is_told: bool, now: WallTime) -> Markup {
     let cells = |[id, fleet, condition, seen, keys, waits]: &[String; 6]| {
         let tone = match condition.as_str() {
             "running" => Tone::Good,
@@ -133,7 +152,6 @@ pub(super) fn content(state: &TenantState, rows: &Rows<6>, is_told: bool, now: W
     let partly =
         "This node is no custodian, so it hears only of the machines that contact it. Others look silent here.";
     html! {
-        (table("fleets", ["Fleet", "A disk's key moves to its next machine"], &fleets, "You see no fleet yet."))
         h2 { "Members" }
         p.intro {
             "A member is silent if this node has heard nothing of it for " (span(Sighting::SILENCE))

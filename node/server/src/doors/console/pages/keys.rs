@@ -150,7 +150,7 @@ async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
         move |of: &InstanceFacts| filter.wants([&of.instance, &of.zone, &of.image, &of.launched_by].into_iter());
     let (openers, purposes) = visit.node.openers_with_purposes(&visit.caller(), key, wants).await?;
     let mut rows = selection.sort(openers.machines.into_iter().zip(purposes).map(opener_row));
-    rows.gaps.extend(heirs(state, &key).map(|heirs| format!("Other machines can get it, too: {heirs}.")));
+    rows.gaps.extend(heirs(state, &key).map(|heirs| format!("New members can become heirs, too: {heirs}.")));
     if openers.has_more {
         rows.gaps.push(format!("Only {} machines were examined. Narrow the filter.", number(MAX_EVALUATED)));
     }

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::NodeCard;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::printable::list_words;
@@ -57,8 +56,8 @@ pub(super) struct Visit {
     visitor: Visitor,
     fields: Fields,
     tenant: VisibleTenant,
-    /// The nodes of the mesh.
-    members: Arc<BTreeMap<NodeId, NodeCard>>,
+    /// The names of the mesh's present and removed nodes.
+    members: Arc<BTreeMap<NodeId, String>>,
     now: WallTime,
 }
 
@@ -69,7 +68,7 @@ impl Visit {
     /// [`WireError::refused`], [`Code::NotServedHere`].
     pub(super) fn new(shared: Arc<Shared>, visitor: Visitor, fields: Fields) -> Result<Self, WireError> {
         let node = shared.node.clone();
-        let (tenant, members) = (node.visible_tenant(&caller_of(&visitor))?, node.view().members.clone());
+        let (tenant, members) = (node.visible_tenant(&caller_of(&visitor))?, node.node_names.load_full());
         Ok(Self { shared, node, visitor, fields, tenant, members, now: clock::wall() })
     }
 
@@ -160,9 +159,9 @@ fn describe_missing(what: &str, missing: impl Iterator<Item = (String, Silence)>
 }
 
 /// Returns the name of a person, node or agent in a tenant, or the start of the id if it has none.
-pub(super) fn person(state: &TenantState, members: &BTreeMap<NodeId, NodeCard>, id: &PrincipalId) -> String {
+pub(super) fn person(state: &TenantState, members: &BTreeMap<NodeId, String>, id: &PrincipalId) -> String {
     let admin = state.admins.get(id).map(|admin| admin.person.name.as_str());
-    let node = || members.get(id).map(|card| card.name.as_str());
+    let node = || members.get(id).map(String::as_str);
     let role = || state.grants.iter().find(|grant| grant.principal == *id).map(|grant| grant.name.as_str());
     let known = admin.or_else(node).or_else(role).filter(|name| !name.is_empty());
     known.map_or_else(|| format!("who_{}…", id.short()), str::to_owned)

@@ -1,6 +1,7 @@
 //! The overview: whether machines get their keys, what needs a decision or attention, and what changed.
 
 mod attention;
+mod backups;
 mod chart;
 mod drawing;
 #[cfg(test)]
@@ -9,7 +10,7 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::{Finding, Surroundings};
+use keymesh_advisor::conditions::{BackupProgress, Finding, Surroundings};
 use keymesh_advisor::natural_order::natural_key;
 use keymesh_advisor::words::shorten_ids;
 use keymesh_entries::changes::Change;
@@ -18,9 +19,9 @@ use keymesh_entries::paths::scope_path;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::halts::Halt;
 use keymesh_wire::api::{DocumentStatus, Status};
-use keymesh_wire::body::{NodeCard, Scope};
+use keymesh_wire::body::Scope;
 use keymesh_wire::error::WireError;
-use keymesh_wire::ids::{NodeId, PrincipalId};
+use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
 use keymesh_wire::printable::count;
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
@@ -46,15 +47,19 @@ struct Overview<'o> {
     /// True if the visitor sees the whole tenant.
     is_whole: bool,
     status: &'o Status,
-    members: &'o BTreeMap<NodeId, NodeCard>,
+    members: &'o BTreeMap<NodeId, String>,
     /// The nodes that serve machines, as far as this node knows.
     up: BTreeSet<NodeId>,
+    /// The tenant's nodes that operators have removed from the mesh.
+    removed: &'o [NodeId],
     /// The levels of the other nodes.
     around: &'o Surroundings,
     /// The halt of all tenants' releases.
     mesh_halt: Option<&'o Halt>,
     /// The conditions of all tenants' keys, as the node last found them.
     of_keys: &'o [Finding],
+    /// The policies that have locked machines out at this node.
+    locking_policies: &'o BTreeSet<StatementId>,
     /// People who could not sign in, because their reader has no role.
     turned_away: &'o [(Visitor, WallTime)],
     now: WallTime,
@@ -99,9 +104,11 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
         status: &status,
         members: &visit.members,
         up,
+        removed: &Vec::from_iter(state.nodes.keys().copied().filter(|id| !view.members.contains_key(id))),
         around: &around,
         mesh_halt: view.halt.as_deref(),
         of_keys: &of_keys,
+        locking_policies: &node.audit.lockouts.refusing_policies(&state.tenant),
         turned_away: &turned_away,
         now: visit.now,
     };
@@ -124,7 +131,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
                         (chart::chart(day, &visit.missing("The numbers of", missing), visit.now))
                     }
                 }
-                (recovery(&overview))
+                (recovery(&overview, &node.backup_progress()))
             }
         }
     };
@@ -275,7 +282,7 @@ fn halts(overview: &Overview<'_>) -> Markup {
     }
 }
 
-fn recovery(overview: &Overview<'_>) -> Markup {
+fn recovery(overview: &Overview<'_>, backups: &[BackupProgress]) -> Markup {
     let Overview { state, status, now, .. } = overview;
     let is_tenant = |document: &&DocumentStatus| document.document == state.tenant.into();
     let backup = status.documents.iter().find(is_tenant).and_then(|document| document.backup);
@@ -285,6 +292,7 @@ fn recovery(overview: &Overview<'_>) -> Markup {
         section #recovery .card {
             h2 { "Backups and recovery" }
             dl {
+                (backups::continuous(overview, backups))
                 dt { "Last verified backup" }
                 dd #backup {
                     @match backup {

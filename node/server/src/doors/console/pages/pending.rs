@@ -5,7 +5,7 @@ mod short_names;
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::proposal::{Line, Lines, Mark};
+use keymesh_advisor::proposal::{Details, Line, Lines, Mark};
 use keymesh_advisor::words::{self, shorten_ids};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::document::{LostRight, Pending};
@@ -62,6 +62,8 @@ pub(super) struct Proposal<'p> {
     pub(super) pending: &'p Pending,
     pub(super) change: Change,
     pub(super) details: Lines,
+    /// True if commands refuse to approve it. The details have the reason.
+    pub(super) is_outdated: bool,
 }
 
 pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
@@ -112,17 +114,18 @@ async fn proposals(visit: &Visit) -> Result<Vec<Proposal<'_>>, WireError> {
         return Ok(Vec::new());
     }
     let ids = pending.iter().take(MAX_PROPOSALS).map(|pending| pending.statement).collect();
-    let proposal = |(change, details): (Change, Lines)| {
+    let proposal = |(change, details): (Change, Details)| {
         Some(Proposal {
             pending: pending.iter().find(|pending| pending.statement == change.statement)?,
             change,
-            details,
+            is_outdated: details.json.contains_key("outdated"),
+            details: details.lines,
         })
     };
-    Ok(visit.node.proposals_in_detail(&visit.caller(), ids).await?.into_iter().filter_map(proposal).collect())
+    Ok(visit.node.assessed_proposals(&visit.caller(), ids).await?.into_iter().filter_map(proposal).collect())
 }
 
-fn proposal_row(Proposal { pending, change, details }: &Proposal<'_>) -> [String; 7] {
+fn proposal_row(Proposal { pending, change, details, .. }: &Proposal<'_>) -> [String; 7] {
     let (by, admins) = (format!("{} ({})", change.by, pending.author), agreed(pending));
     let (id, effect) = (change.statement.to_string(), change.irreversible.unwrap_or_default().to_owned());
     [words::moment(change.time), by, change.what.clone(), details.texts().join(" | "), admins, id, effect]
@@ -133,7 +136,7 @@ fn agreed(pending: &Pending) -> String {
 }
 
 pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &ShortNames, now: WallTime) -> Markup {
-    let Proposal { pending, change, details } = proposal;
+    let Proposal { pending, change, details, is_outdated } = proposal;
     let lost = pending.lost_right(&state.admins);
     let id = pending.statement.to_string();
     let agree = if lost.is_some() {
@@ -163,14 +166,17 @@ pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &Sho
                         LostRight::Suspended => "Its author was suspended since.",
                         LostRight::Ended => "Its author no longer has this right.",
                     }
-                    " Endorse it only if you know why it is needed."
+                    @if !is_outdated { " Endorse it only if you know why it is needed." }
                 }
             }
             @if let Some(effect) = change.irreversible { p.bad { strong { "Permanent: " } (effect) } }
             @if !details.0.is_empty() {
                 pre.details { @for Line { text, mark } in &details.0 { span class=[mark.map(class)] { (name(text)) } "\n" } }
             }
-            @if pending.persons.len() < pending.required {
+            @if *is_outdated {
+                p.meta { "To remove it from this list, its author runs:" }
+                (command(&ShellCommand::new("pending withdraw").option("tenant", &state.name).argument(&id)))
+            } @else if pending.persons.len() < pending.required {
                 p.meta { "To agree, another admin runs:" }
                 (command(&agree))
             } @else {

@@ -1,16 +1,20 @@
-//! Who may do what: the admins, the roles and the policies, as far as the visitor's roles show them.
+//! Who may do what: the admins, the mesh's operators, the roles and the policies, as far as the visitor's roles show them.
+
+use std::collections::BTreeMap;
 
 use keymesh_advisor::names::Names;
 use keymesh_advisor::natural_order::natural_key;
 use keymesh_advisor::words::{self, exact};
 use keymesh_entries::paths::scope_path;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead};
+use keymesh_mesh::state::{DocumentState, TenantState};
+use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::time::WallTime;
 use maud::{Markup, html};
 
 use super::{Reply, Visit};
+use crate::doors::console::command::ShellCommand;
 use crate::doors::console::layout::Page;
 use crate::doors::console::list::{Column, List, Rows};
 use crate::doors::console::parts::{Tone, badge, counted, gaps, moment, name, short_name, table, time_in};
@@ -37,9 +41,20 @@ pub(super) fn open(visit: &Visit) -> Reply {
     let state = visit.state();
     let roles = ROLES.selection(&visit.fields).select(rows(state).into_iter());
     let commands = ["tenant show", "role list", "policy show"].map(|words| visit.command(words));
+    let commands = commands.into_iter().chain([ShellCommand::new("mesh show")]).collect();
+    // The mesh's document is public.
+    let operators = match visit.node.mesh_state.load().as_deref() {
+        Some(DocumentState::Mesh(mesh)) => persons("operator", &mesh.admins, mesh.endorsements),
+        Some(DocumentState::Tenant(_)) | None => html! { p.empty { "This node does not know them yet." } },
+    };
     let is_whole = visit.tenant.whole().is_some();
     Reply::of(&roles, |roles| {
-        Page::new("rights", "Admins, roles and policies", commands.into(), content(state, roles, is_whole, visit.now))
+        Page::new(
+            "rights",
+            "Admins, operators, roles and policies",
+            commands,
+            content(state, &operators, roles, is_whole, visit.now),
+        )
     })
 }
 
@@ -58,7 +73,13 @@ pub(super) fn rows(state: &TenantState) -> Vec<[String; 6]> {
     state.grants.iter().map(row).collect()
 }
 
-pub(super) fn content(state: &TenantState, roles: &Rows<6>, is_whole: bool, now: WallTime) -> Markup {
+pub(super) fn content(
+    state: &TenantState,
+    operators: &Markup,
+    roles: &Rows<6>,
+    is_whole: bool,
+    now: WallTime,
+) -> Markup {
     let cells = |[called, role, scope, id, until, sponsor]: &[String; 6]| {
         let until = time_in(until, now, moment);
         [short_name(called), name(role), short_name(scope), short_name(id), until, short_name(sponsor)]
@@ -68,7 +89,10 @@ pub(super) fn content(state: &TenantState, roles: &Rows<6>, is_whole: bool, now:
             p.intro { "You see the roles and policies within the scopes of your own roles. Others can apply there, too." }
         }
         h2 { "Admins" }
-        (admins(state))
+        (persons("admin", &state.admins, state.endorsements))
+        h2 { "Operators" }
+        p.intro { "Operators admit and remove the mesh's nodes, and can halt the key releases of all tenants." }
+        (operators)
         h2 { "Roles" }
         (roles.table("You see no role.", cells))
         h2 { "Policies" }
@@ -76,18 +100,19 @@ pub(super) fn content(state: &TenantState, roles: &Rows<6>, is_whole: bool, now:
     }
 }
 
-fn admins(state: &TenantState) -> Markup {
-    let mut admins: Vec<&Admin> = state.admins.values().collect();
+/// Shows a tenant's admins or the mesh's operators.
+fn persons(noun: &str, admins: &BTreeMap<PrincipalId, Admin>, endorsements: u8) -> Markup {
+    let mut admins: Vec<&Admin> = admins.values().collect();
     admins.sort_by_cached_key(|admin| natural_key(admin.person.name.as_str()));
-    let (needed, most) = (usize::from(state.endorsements).min(admins.len()), majority(admins.len()));
+    let (needed, most) = (usize::from(endorsements).min(admins.len()), majority(admins.len()));
     let cells = |Admin { person, suspended }: &Admin| {
         let state = if *suspended { badge("suspended", Tone::Bad) } else { badge("active", Tone::Good) };
         [short_name(&person.name), state, short_name(&person.principal.to_string())]
     };
     let rows: Vec<[Markup; 3]> = admins.into_iter().map(cells).collect();
     html! {
-        p.summary { "A guarded change needs " (counted(needed, "admin")) ". Adding or removing an admin needs " (most) "." }
-        (table("admins", ["Name", "State", "Id"], &rows, "The tenant has no admin."))
+        p.summary { "A guarded change needs " (counted(needed, noun)) ". Adding or removing an " (noun) " needs " (most) "." }
+        (table(&format!("{noun}s"), ["Name", "State", "Id"], &rows, &format!("There is no {noun}.")))
     }
 }
 

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::fleets::Obstacle;
 use keymesh_advisor::proposal::{Lines, Mark};
 use keymesh_entries::changes::Change;
 use keymesh_mesh::state::document::Pending;
-use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead};
+use keymesh_mesh::state::tenant::{Admin, Fleet, GrantedRole, PolicyHead};
 use keymesh_snapshots::assert_snapshot;
 use keymesh_wire::api::{PeerStatus, Status};
-use keymesh_wire::body::{InstanceFacts, Person, Role, Scope};
+use keymesh_wire::body::{FleetCloud, InstanceFacts, NewFleet, Person, Role, Scope, TokenRule};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry, ClaimEntry, DenialStatus, InstanceEntry};
-use keymesh_wire::ids::{KeyId, MeshId, StatementId, TenantId};
+use keymesh_wire::ids::{KeyId, KeyringId, MeshId, StatementId, TenantId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::Millis;
 use maud::Markup;
@@ -187,7 +188,7 @@ fn proposals_of_people_without_the_right_are_marked() {
     let mut details = Lines::default();
     details.push_marked(Some(Mark::Added), format!("    +{WRONG}"));
     details.push("  - name: WARNING".to_owned());
-    let proposal = pending::Proposal { pending: &pending, change, details };
+    let proposal = pending::Proposal { pending: &pending, change, details, is_outdated: false };
     let names = ShortNames::of(std::slice::from_ref(&proposal), &[]);
     let shown = |state: &TenantState| harmless(pending::proposal(state, &proposal, &names, NOW));
     assert!(shown(&state).contains(&format!(">keymesh approve --tenant acme {statement}</code>")));
@@ -207,12 +208,14 @@ fn a_proposal_has_a_short_command_and_its_permanent_effect() {
     let proposal = || {
         let (name, irreversible) = (Some("pay/disks/web".to_owned()), Some("Data is lost."));
         let change = Change { statement, what: WRONG.into(), by: "ann".into(), time: NOW, name, irreversible };
-        pending::Proposal { pending: &pending, change, details: Lines::default() }
+        pending::Proposal { pending: &pending, change, details: Lines::default(), is_outdated: false }
     };
     let shown =
         |all: &[pending::Proposal<'_>]| harmless(pending::proposal(&state, &all[0], &ShortNames::of(all, &[]), NOW));
     let alone = shown(&[proposal()]);
     assert!(alone.contains("approve --tenant acme pay/disks/web</code>") && alone.contains("Data is lost."), "{alone}");
+    let outdated = shown(&[pending::Proposal { is_outdated: true, ..proposal() }]);
+    assert!(!outdated.contains("approve") && outdated.contains("keymesh pending withdraw"), "{outdated}");
     assert!(shown(&[proposal(), proposal()]).contains(&format!("approve --tenant acme {statement}</code>")));
 }
 
@@ -236,7 +239,13 @@ fn names_and_policies_stay_text_on_the_page_of_rights() {
     };
     let mut page_with = |second| {
         state.policies.insert(scope, vec![head(1, "one", false), second]);
-        harmless(rights::content(&state, &rows(&rights::ROLES, "", rights::rows(&state)), true, NOW))
+        harmless(rights::content(
+            &state,
+            &Markup::default(),
+            &rows(&rights::ROLES, "", rights::rows(&state)),
+            true,
+            NOW,
+        ))
     };
     for equal_or_successor in [head(2, "one", false), head(2, "other", true)] {
         assert!(!page_with(equal_or_successor).contains(">conflict<"));
@@ -292,4 +301,26 @@ fn an_error_names_a_key_that_the_visitor_does_not_see() {
     let error = keys::find_key(&tenant(), &key).expect_err("no such key");
     assert!(error.code == Code::NotFound && error.message.contains(&format!("`{key}`")), "{error}");
     assert_eq!(keys::find_key(&tenant(), "payments/disks/web"), Ok(None), "it may be a part of a path");
+}
+
+#[test]
+fn a_fleet_shows_who_may_enrol_unless_it_is_closed() {
+    let definition = NewFleet {
+        name: "web".into(),
+        cloud: FleetCloud::Aws(TokenRule { issuer: WRONG.into(), claims: [("sub".into(), WRONG.into())].into() }),
+        account: "123456789012".into(),
+        keyring: KeyringId::from_bytes([7; 32]),
+        scope: Scope::Tenant,
+        hourly: 1,
+        term: Millis(1),
+    };
+    let mut state = tenant();
+    state.fleets.insert(
+        "web".into(),
+        Fleet { definition, statement: StatementId::from_bytes([3; 32]), conflicts: Default::default() },
+    );
+    let open = harmless(fleets::fleets(&state, |_| None));
+    assert!(open.contains("AWS account 123456789012 with the role") && !open.contains("No machine"), "{open}");
+    let closed = harmless(fleets::fleets(&state, |_| Some(vec![Obstacle::Revoked { reason: WRONG.into() }])));
+    assert!(closed.contains("No machine") && closed.contains("revoked"), "{closed}");
 }

@@ -1,9 +1,10 @@
 //! What needs attention in the tenant, on this node and in the mesh.
 
 use keymesh_advisor::conditions::list::{LOCKED_OUT, NO_LEASE, NOT_SERVING};
-use keymesh_advisor::conditions::{self, Condition, Severity, Surroundings, joined};
-use keymesh_advisor::words::shorten_ids;
-use keymesh_entries::paths::keyring_path;
+use keymesh_advisor::conditions::{self, Condition, Finding, Severity, Surroundings, joined};
+use keymesh_advisor::words::{short, shorten_ids};
+use keymesh_entries::paths::{keyring_path, scope_path};
+use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{KeyringId, NodeId};
 use keymesh_wire::printable::{list_words, shell_word};
 use maud::{Markup, html};
@@ -29,8 +30,8 @@ pub(super) struct Item {
 pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
     let Overview { state, status, .. } = overview;
     let reported = status.conditions.as_deref().unwrap_or_default();
-    let silent = silent_nodes(overview);
-    let has_silent = silent.is_some();
+    let silent = Vec::from_iter(silent_nodes(overview).into_iter().chain(removed_nodes(overview)));
+    let has_silent = !silent.is_empty();
     let is_detail = |of: &Condition| of.severity == Severity::Info || has_silent && CONSEQUENCES.contains(&of.code);
     let others = reported.iter().filter(|condition| condition.tenants.is_empty());
     let others = others.map(|reported| {
@@ -57,8 +58,8 @@ pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
     });
     let others: Vec<Item> = of_tenant.chain(others).chain(events).collect();
     let worst = others.iter().filter(|item| item.is_detail).map(|item| item.severity).fold(Severity::Warning, Ord::min);
-    let silent = silent.map(|item| Item { severity: worst, ..item });
-    let mut items: Vec<Item> = silent.into_iter().chain(sign_ins(overview)).chain(others).collect();
+    let silent = silent.into_iter().map(|item| Item { severity: worst, ..item });
+    let mut items: Vec<Item> = silent.chain(sign_ins(overview)).chain(others).collect();
     // They are among the decisions.
     items.retain(|item| item.condition.is_none_or(|condition| condition.code != "proposals"));
     items.sort_by_key(|item| item.severity);
@@ -88,12 +89,28 @@ fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
     };
     let of_keys = overview.of_keys.iter().filter(|finding| finding.subject.tenant() == Some(state.tenant)).cloned();
     let found = conditions::of_tenant(state, &around).into_iter().chain(of_keys);
+    let found = found.map(|finding| match finding.condition.code {
+        LOCKED_OUT => Finding { details: locking_policies(overview), ..finding },
+        _ => finding,
+    });
     found.map(|finding| (finding.condition, finding.text())).collect()
+}
+
+fn locking_policies(overview: &Overview<'_>) -> String {
+    let mut named = Vec::new();
+    for (scope, heads) in &overview.state.policies {
+        for head in heads.iter().filter(|head| overview.locking_policies.contains(&head.statement)) {
+            let place =
+                if *scope == Scope::Tenant { "the whole tenant".to_owned() } else { scope_path(overview.state, scope) };
+            named.push(format!("the policy of {place} ({})", short(&head.statement)));
+        }
+    }
+    named.join(", ")
 }
 
 fn silent_nodes(overview: &Overview<'_>) -> Option<Item> {
     let answers = |node: &NodeId| *node == overview.status.node || overview.around.is_too_old(overview.state, node);
-    let is_silent = |node: &&NodeId| !overview.up.contains(node) && !answers(node);
+    let is_silent = |node: &&NodeId| !overview.up.contains(node) && !answers(node) && !overview.removed.contains(node);
     let mut names: Vec<String> =
         overview.state.nodes.keys().filter(is_silent).map(|node| overview.name(node)).collect();
     names.sort();
@@ -103,6 +120,18 @@ fn silent_nodes(overview: &Overview<'_>) -> Option<Item> {
         several => (format!("nodes {} do not answer", list_words(several)), "them"),
     };
     Some(warning(what, format!("an operator has to start {them}, or repair the network to {them}")))
+}
+
+fn removed_nodes(overview: &Overview<'_>) -> impl Iterator<Item = Item> {
+    overview.removed.iter().map(|node| {
+        warning(
+            format!(
+                "operators removed node {} from the mesh, but this tenant is still placed on it",
+                overview.name(node)
+            ),
+            "`keymesh status` shows whether the root has to move before the node is erased".to_owned(),
+        )
+    })
 }
 
 /// Returns the sign-ins that failed because a reader still has no role.
@@ -143,7 +172,7 @@ fn with_names(overview: &Overview<'_>, warning: &str) -> String {
     let state = overview.state;
     let find = |id: &str| {
         if let Ok(node) = NodeId::from_text(id) {
-            return overview.members.get(&node).map(|card| card.name.clone());
+            return overview.members.get(&node).cloned();
         }
         let keyring = KeyringId::from_text(id).ok().filter(|keyring| state.keyrings.contains_key(keyring))?;
         Some(keyring_path(state, &keyring))

@@ -1,8 +1,9 @@
 //! What the overview says after each kind of failure.
 
-use keymesh_mesh::state::tenant::{Keyring, Root, RootCommittee};
+use keymesh_advisor::conditions::list::LOCKED_OUT;
+use keymesh_mesh::state::tenant::{Keyring, PolicyHead, Root, RootCommittee};
 use keymesh_snapshots::assert_snapshot;
-use keymesh_wire::api::LeaseStatus;
+use keymesh_wire::api::{ConditionStatus, LeaseStatus};
 use keymesh_wire::body::{CommitteeSpec, CustodyClass, Generation, Placement};
 use keymesh_wire::ids::{BlobHash, KeyringId, NamespaceId, RootId, StatementId};
 use keymesh_wire::time::Millis;
@@ -81,6 +82,8 @@ fn seen<T>(state: &TenantState, up: &[u8], leases: &[LeaseStatus], show: impl Fn
         around: &Surroundings::default(),
         mesh_halt: None,
         of_keys,
+        removed: &[],
+        locking_policies: &BTreeSet::new(),
         turned_away,
         now: NOW,
     })
@@ -138,9 +141,55 @@ fn halts_warnings_and_what_was_never_tested_are_shown() {
         harmless(halts(overview));
         let shown = harmless(needs_attention(overview, &attention::items(overview), true));
         assert!(shown.contains(&id(5).short()), "the lost node is named at once: {shown}");
-        let shown = recovery(overview).into_string();
+        let shown = recovery(overview, &[]).into_string();
         assert!(shown.contains("keymesh backup verify") && shown.contains("keymesh root holders"), "{shown}");
-        let part = recovery(&Overview { is_whole: false, up: BTreeSet::new(), ..*overview }).into_string();
+        let part = recovery(&Overview { is_whole: false, up: BTreeSet::new(), ..*overview }, &[]).into_string();
         assert!(!part.contains("id=\"drill\""), "only readers of the whole tenant see recovery holders");
     });
+}
+
+#[test]
+fn each_destination_of_backups_has_its_state() {
+    let shown = |backups: &[_]| {
+        seen(&three_of_five(), &[1], &[], |overview| backups::continuous(overview, backups).into_string())
+    };
+    assert!(shown(&[]).contains("none at"));
+    let fine = BackupProgress::new(Some(NOW), Millis(0), false);
+    let all = shown(&[
+        fine,
+        BackupProgress::new(None, Millis(0), true),
+        BackupProgress::new(Some(NOW), Millis::seconds(600), false),
+    ]);
+    assert_eq!(
+        ["class=\"warn\"", "complete up to", "writes fail", "behind"].map(|part| all.matches(part).count()),
+        [2, 2, 1, 1]
+    );
+}
+
+#[test]
+fn a_removed_node_is_not_to_be_started() {
+    seen(&three_of_five(), &[1, 2, 3, 4], &[], |overview| {
+        let overview = Overview { removed: &[id(5)], up: overview.up.clone(), ..*overview };
+        let shown = needs_attention(&overview, &attention::items(&overview), false).into_string();
+        assert!(shown.contains("Operators removed node") && !shown.contains("start it"), "{shown}");
+    });
+}
+
+#[test]
+fn only_readers_of_the_whole_tenant_see_the_policy_that_locks_machines_out() {
+    let (mut state, [locking, other]) = (three_of_five(), [3, 4].map(|byte| StatementId::from_bytes([byte; 32])));
+    for (scope, statement) in [(Scope::Tenant, locking), (Scope::Keyring(KEYRING), other)] {
+        state.policies.insert(scope, vec![PolicyHead { statement, text: String::new(), waits: false }]);
+    }
+    let (severity, what, remedy) = Default::default();
+    let condition = ConditionStatus { code: LOCKED_OUT.into(), severity, what, remedy, tenants: vec![state.tenant] };
+    let (status, locking_policies) =
+        (&Status { conditions: Some(vec![condition]), ..status(0) }, &BTreeSet::from([locking]));
+    for is_whole in [true, false] {
+        let shown = seen(&state, &[1, 2, 3, 4, 5], &[], |overview| {
+            let overview = Overview { is_whole, status, locking_policies, up: overview.up.clone(), ..*overview };
+            needs_attention(&overview, &attention::items(&overview), true).into_string()
+        });
+        assert_eq!([locking, other].map(|id| shown.contains(&id.short())), [is_whole, false], "{shown}");
+    }
 }

@@ -1,0 +1,36 @@
+//! The continuous backups of this node. Nodes do not know each other's progress, and tenants do not see the names of destinations.
+
+use keymesh_advisor::conditions::BackupProgress;
+use keymesh_advisor::words::required_backup;
+use maud::{Markup, html};
+
+use super::Overview;
+use crate::doors::console::parts::{ago, message, name};
+
+/// Shows terms and descriptions for a list.
+pub(super) fn continuous(overview: &Overview<'_>, backups: &[BackupProgress]) -> Markup {
+    let node = name(&overview.name(&overview.status.node));
+    html! {
+        dt { "Continuous backups" }
+        dd #continuous {
+            @if backups.is_empty() { p { "none at " (node) } }
+            @for (index, backup) in backups.iter().enumerate() {
+                p.warn[backup.is_late()] {
+                    "destination " (index + 1) " of " (node) ": "
+                    @if backup.is_failing { "writes fail; " } @else if backup.is_late() { "behind; " }
+                    @match backup.reach {
+                        Some(reach) => { "complete up to " (ago(reach, overview.now)) },
+                        None => "not known to be complete",
+                    }
+                }
+            }
+            p.meta { (message("`keymesh status` also checks the other nodes.")) }
+        }
+        @if overview.is_whole {
+            dt { "New disks wait for" }
+            dd #required-backup {
+                (name(&overview.state.required_backup.as_ref().map_or_else(|| "no backup".to_owned(), required_backup)))
+            }
+        }
+    }
+}
