@@ -43,7 +43,7 @@ pub fn remove(env: &Env, role: Role, text: &str) -> Result<Plan, AdminError> {
         return Err(AdminError::usage(what).hint("add another first: keymesh admin add"));
     }
     let note = (people(&changes).len() == 2).then_some(
-        "There are only two, so both have to agree, including the one who is removed (keymesh endorse works while suspended)",
+        "There are only two, so both have to agree, including the one who is removed (keymesh approve works while suspended)",
     );
     let place = changes.held.document.id();
     let what = format!("proposed to remove admin {}", who.name);

@@ -166,7 +166,7 @@ impl Obstacle {
             Self::Rival { .. } => "revoke one of them with `keymesh fleet revoke`".to_owned(),
             Self::NoIssuer { issuer } => format!("trust it with `keymesh issuer trust {issuer}`"),
             Self::NoRoots => format!("run `keymesh evidence trust --cloud {provider}`"),
-            Self::UnendorsedRoots => "endorse them as admins, with `keymesh evidence trust --cert FILE`".to_owned(),
+            Self::UnendorsedRoots => "trust them as admins, with `keymesh evidence trust --cert FILE`".to_owned(),
         }
     }
 }

@@ -15,7 +15,6 @@ use serde::Serialize;
 
 use super::WantedErasure;
 use crate::text::format::{list_words, printable};
-use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::words::machine;
@@ -403,7 +402,7 @@ impl DiskRequest {
     /// Names the decision that grants it, with its command.
     pub(crate) fn next_step(&self) -> String {
         match self.proposal {
-            Some(proposal) => format!("the proposal that waits: keymesh approve {}", short(&proposal)),
+            Some(proposal) => format!("the proposal that waits: keymesh approve {proposal}"),
             None if self.is_copy && self.wants == Want::Key => {
                 let (path, name) =
                     (self.keys.values().next().map_or("KEY", String::as_str), machine(&self.machine.instance));

@@ -530,11 +530,12 @@ fn proposals(
     });
     let lines = helps.map(|(VerifiedProposal { pending, .. }, _)| {
         format!(
-            "the proposed policy {} of {} ({} of {} agreed): keymesh endorse {0} --as KEYFILE",
+            "the proposed policy {} of {} ({} of {} agreed): keymesh approve {} --as KEYFILE",
             short(&pending.statement),
             context.names.name(&pending.author),
             pending.persons.len(),
-            pending.required
+            pending.required,
+            pending.statement
         )
     });
     lines.collect()

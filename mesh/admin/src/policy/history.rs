@@ -138,9 +138,9 @@ impl VersionReport {
             State::InForce => "in force".to_owned(),
             State::Agreed => "agreed; permits when the custodians have confirmed it".to_owned(),
             State::Waits => {
-                let id = short(&self.change.unwrap_or(version.statement));
+                let id = self.change.unwrap_or(version.statement);
                 let part = if self.change.is_some() { " to its whole change" } else { "" };
-                format!("{} of {} agreed{part}: keymesh endorse {id} --as KEYFILE", self.have, version.required)
+                format!("{} of {} agreed{part}: keymesh approve {id} --as KEYFILE", self.have, version.required)
             }
             State::Overtaken if self.is_closed => "never in force: its change was withdrawn or closed".to_owned(),
             State::Replaced => "replaced".to_owned(),

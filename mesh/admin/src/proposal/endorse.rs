@@ -310,8 +310,11 @@ fn ensure_intended(
     let is_suspended = admins.get(me).is_some_and(|admin| admin.suspended);
     let Some(lost) = proposal.lost_right(admins).filter(|_| !is_named && !is_suspended) else { return Ok(()) };
     let (id, why) = (short(&proposal.statement), lost_right_words(&names.with_id(&author), lost));
-    Err(AdminError::usage(format!("{id} was not endorsed: {why}"))
-        .hint(format!("to endorse it in spite of this: keymesh endorse {id} --by {}", short(&author))))
+    Err(AdminError::usage(format!("{id} was not endorsed: {why}")).hint(format!(
+        "to approve it in spite of this: keymesh approve {} --by {}",
+        proposal.statement,
+        short(&author)
+    )))
 }
 
 /// Finds the proposals that the user named.

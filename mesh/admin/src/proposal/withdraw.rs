@@ -161,7 +161,7 @@ fn own_support(
     };
     if !body(&proposal).is_some_and(Body::can_be_withdrawn) {
         return refuse(
-            "cannot be withdrawn, because a removal takes effect as soon as it has its endorsements; tell the others not to endorse it",
+            "cannot be withdrawn, because a removal takes effect as soon as it has its endorsements; tell the others not to approve it",
         );
     }
     let own = || {

@@ -241,7 +241,7 @@ fn held_back(id: &StatementId, why: &PostponedBecause, author: &str) -> (&'stati
     match why {
         PostponedBecause::Void => ("void", "it has no authority".to_owned()),
         PostponedBecause::Endorsements => {
-            (ENDORSEMENTS, format!("waits for endorsements: keymesh endorse {} --as KEYFILE", short(id)))
+            (ENDORSEMENTS, format!("waits for endorsements: keymesh approve {id} --as KEYFILE"))
         }
         PostponedBecause::After(first) => ("after", format!("has no effect, because {} comes first", short(first))),
         PostponedBecause::NotACustodian => {
@@ -253,7 +253,7 @@ fn held_back(id: &StatementId, why: &PostponedBecause, author: &str) -> (&'stati
         ),
         PostponedBecause::Deciding { reshare, until } => (
             "deciding",
-            format!("waits for the admins to endorse {}, at most until {}", short(reshare), moment(*until)),
+            format!("waits for the admins to approve {}, at most until {}", short(reshare), moment(*until)),
         ),
     }
 }

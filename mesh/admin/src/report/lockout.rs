@@ -92,7 +92,7 @@ impl Admins {
         if self.is_stuck() {
             return Some(format!(
                 "WARNING: only {} can act, but adding or removing an {noun} or lifting a suspension needs {needed}. \
-                 Suspended {noun}s can only agree to remove an {noun} (keymesh endorse)",
+                 Suspended {noun}s can only agree to remove an {noun} (keymesh approve)",
                 count(self.active, noun)
             ));
         }

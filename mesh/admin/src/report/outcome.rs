@@ -234,14 +234,13 @@ impl StatementStatus {
         }
     }
 
-    /// Describes the status, and what to do about it.
+    /// Describes the status, and what to do about it. The command has the complete id, because scripts need that.
     pub fn describe(&self, id: &StatementId) -> String {
         match self {
             Self::Effective => "in effect".to_owned(),
             Self::Waits { have, required } => format!(
-                "{have} of {required} agreed, {} missing: keymesh endorse {} --as KEYFILE",
-                count(self.missing_endorsements(), "endorsement"),
-                short(id)
+                "{have} of {required} agreed, {} missing: keymesh approve {id} --as KEYFILE",
+                count(self.missing_endorsements(), "endorsement")
             ),
             Self::Agreed => "agreed; in effect as soon as enough nodes confirm it (keymesh status)".to_owned(),
             Self::Void => "not valid".to_owned(),

@@ -108,7 +108,7 @@ impl Render for PendingList {
             lines.push(format!("{id}  {}: {}", proposal.place, proposal.what));
             lines.extend(proposal.lines.iter().map(|line| format!("    {line}")));
             lines.extend(proposal.irreversible.map(|effect| format!("    {effect}")));
-            let mut endorse = format!("keymesh endorse {id}");
+            let mut endorse = format!("keymesh approve {}", proposal.statement);
             if let Some(lost) = proposal.author_lost_right {
                 lines.push(format!("    WARNING: {}", lost_right_words(&proposal.by, lost)));
                 endorse.push_str(&format!(" --by {}", short(&proposal.author)));
@@ -135,9 +135,9 @@ impl Render for PendingList {
 /// Explains that the author of a proposal could not make it any more.
 pub fn lost_right_words(author: &str, lost: LostRight) -> String {
     match lost {
-        LostRight::Suspended => format!("{author} is suspended; do not endorse this unless you know why it is needed"),
+        LostRight::Suspended => format!("{author} is suspended; do not approve this unless you know why it is needed"),
         LostRight::Ended => {
-            format!("{author} no longer has the right to this; do not endorse it unless you know why it is needed")
+            format!("{author} no longer has the right to this; do not approve it unless you know why it is needed")
         }
     }
 }

@@ -96,7 +96,7 @@ impl Render for ActivationReport {
                  invitation: `keymesh context invite`"
                     .to_owned()
             }
-            _ => "Next: the other operators and admins run the same command. Until then, `keymesh endorse` does not reach \
+            _ => "Next: the other operators and admins run the same command. Until then, `keymesh approve` does not reach \
                   the new nodes from their computers"
                 .to_owned(),
         });

@@ -42,7 +42,7 @@ fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
         }
         // Without any support, it was withdrawn or is too old, and has to be signed again.
         StatementStatus::Waits { have: 0, .. } | StatementStatus::Effective | StatementStatus::Void => None,
-        StatementStatus::Waits { .. } => Some(format!("other admins have to agree: keymesh endorse {id}")),
+        StatementStatus::Waits { .. } => Some(format!("other admins have to agree: keymesh approve {id}")),
     };
     declarations.map(CheckedStatement::id).find_map(what)
 }

@@ -564,7 +564,7 @@ fn refused(
         Some(Admin { person, .. }) => {
             let name = &person.name;
             let what = format!(
-                "{name} is suspended in {document}, and can only propose or endorse the removal of an admin; nothing was sent"
+                "{name} is suspended in {document}, and can only propose or approve the removal of an admin; nothing was sent"
             );
             let hint = format!("more than half of all admins can lift the suspension: keymesh admin restore {name}");
             AdminError::new(ErrorKind::Suspended, what).hint(hint)

@@ -127,7 +127,7 @@ pub fn node<'a>(mesh: &'a MeshState, text: &str) -> Result<&'a NodeCard, AdminEr
                 if mesh.nodes.is_empty() { "none yet".to_owned() } else { known() }
             ));
             Err(match mesh.pending.iter().any(|pending| pending.kind == "admit-node") {
-                true => missing.hint("admissions wait until other operators endorse them: see `keymesh pending`"),
+                true => missing.hint("admissions wait until other operators approve them: see `keymesh pending`"),
                 false => missing,
             })
         }

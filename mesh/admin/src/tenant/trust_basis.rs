@@ -8,7 +8,6 @@ use crate::report::proposal::summary::describe;
 use crate::session::change_set::name_of;
 use crate::text::Render;
 use crate::text::format::{count, list_words};
-use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
 
@@ -60,11 +59,11 @@ impl Render for TrustBasisReport {
             return format!("{}: {decided}", self.place);
         }
         let line = |weak: &WeakDecision| {
-            format!("{}  {}\n    {}", short(&weak.basis.statement), weak.what, weak.reasons.join("\n    "))
+            format!("{}  {}\n    {}", weak.basis.statement, weak.what, weak.reasons.join("\n    "))
         };
         let mut lines: Vec<String> = self.found.iter().map(line).collect();
         lines.push(
-            "If a decision is right, have other admins endorse it: keymesh endorse ID --as KEYFILE. If it is wrong, \
+            "If a decision is right, have other admins approve it: keymesh approve ID --as KEYFILE. If it is wrong, \
              revert it."
                 .to_owned(),
         );

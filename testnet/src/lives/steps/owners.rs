@@ -49,7 +49,7 @@ pub fn add(life: &mut Life, machine: &str, flags: &str) -> Result<(), Fault> {
 pub fn endorse(life: &mut Life, added: &Json) -> Result<(), Fault> {
     for statement in list(&added.value["changes"]["statements"]) {
         if statement["missing_endorsements"].as_u64() > Some(0) {
-            life.must("bob", &format!("endorse {}", text(&statement["statement"])))?;
+            life.must("bob", &format!("approve {}", text(&statement["statement"])))?;
         }
     }
     Ok(())

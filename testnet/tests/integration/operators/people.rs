@@ -356,9 +356,9 @@ fn commands_warn_before_a_lockout(mesh: &ReadyMesh) {
     let dora = person(net, "dora").with(["--tenant", "duo"]);
     assert!(warns(&run(&dora, &["tenant", "trust-report"], 0)));
     let removal = run(&dora, &["admin", "remove", "emil"], 0);
-    assert!(removal.contains("keymesh endorse"), "{removal}");
+    assert!(removal.contains("keymesh approve"), "{removal}");
     let asked = text_of(&dora.at_terminal(200, "no\n", ["admin", "suspend", "emil"]).expect("runs"), 1);
-    assert!(asked.contains("WARNING") && asked.contains("keymesh endorse"), "{asked}");
+    assert!(asked.contains("WARNING") && asked.contains("keymesh approve"), "{asked}");
 
     let admin = person(net, "admin").with(["--tenant", "acme"]);
     let refusal = refused(&admin, &["admin", "remove", "admin"], 2, "usage");
@@ -379,16 +379,28 @@ fn suspended_admins_can_remove_the_admin_who_suspended_them(mesh: &ReadyMesh) {
     assert!(refusal.contains("keymesh admin restore nick"), "{refusal}");
 
     let proposed = run(&as_one("nick"), &["admin", "remove", "mallory"], 0);
-    let id = proposed.split_whitespace().find(|word| word.starts_with("stm_")).expect("an id").trim_end_matches(':');
+    let id = advised(&proposed)[1];
     let pending = run(&as_one("olga"), &["pending"], 0);
     assert!(pending.contains("mallory") && pending.contains(id), "{pending}");
-    run(&as_one("olga"), &["endorse", id], 0);
+    run(&as_one("olga"), &advised(&proposed), 0);
+    assert_eq!(json(&as_one("nick"), &["approve", id])["endorsed"], json!([]), "it is in effect already");
     run(&as_one("nick"), &["namespace", "create", "web"], 0);
+
+    let proposed = run(&as_one("olga"), &["admin", "add", &format!("deploy={}", net.key_of("deploy").display())], 0);
+    let id = advised(&proposed)[1];
+    refused(&as_one("nick"), &["approve", &id[..12], "--by", "olga"], 2, "usage");
+    assert_eq!(json(&as_one("nick"), &["approve", id, "--by", "olga"])["endorsed"][0]["effective"], true);
 
     // A suspended admin can only read the document.
     run(&as_one("nick"), &["admin", "suspend", "olga"], 0);
     run(&as_one("olga"), &["tenant", "show"], 0);
     run(&as_one("olga"), &["audit"], 1);
+}
+
+/// Returns the `approve` command that a text advises, without the options that a test's tool has already.
+fn advised(text: &str) -> Vec<&str> {
+    let command = text.lines().flat_map(|line| line.split("keymesh ")).find(|part| part.starts_with("approve stm_"));
+    command.expect(text).split(' ').take_while(|word| !["--as", "--tenant", "--context"].contains(word)).collect()
 }
 
 fn all_rights_of_a_person_end_and_known_keys_are_rotated(mesh: &ReadyMesh) {

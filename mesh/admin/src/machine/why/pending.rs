@@ -55,7 +55,12 @@ impl fmt::Display for PendingChange {
         match self.missing_endorsements {
             0 => write!(f, "note: {id} {effect} as soon as enough nodes confirm it"),
             missing => {
-                write!(f, "note: {id} {effect}, but needs {}: keymesh approve {id}", count(missing, "more endorsement"))
+                write!(
+                    f,
+                    "note: {id} {effect}, but needs {}: keymesh approve {}",
+                    count(missing, "more endorsement"),
+                    self.statement
+                )
             }
         }
     }

@@ -91,7 +91,7 @@ impl Ending {
         }
         if admins.len() == 2 {
             self.warnings.push(format!(
-                "There are only {}, so {name} has to agree to the removal, too: keymesh endorse. Until then, {name} stays \
+                "There are only {}, so {name} has to agree to the removal, too: keymesh approve. Until then, {name} stays \
                  suspended",
                 count(2, noun)
             ));

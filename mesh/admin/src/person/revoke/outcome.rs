@@ -20,7 +20,6 @@ use crate::session::change_set::{name_of, status_of};
 use crate::session::places::Place;
 use crate::text::Render;
 use crate::text::format::{count, indent, printable};
-use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::table::TERMINAL_WIDTH;
 use crate::text::view::{Detail, View};
@@ -105,9 +104,9 @@ impl ChangedRight {
         match &self.status {
             StatementStatus::Effective => format!("{what}: done"),
             StatementStatus::Waits { .. } if self.needs_person => format!(
-                "{what}: there are only two, so {} has to agree, too: keymesh endorse {}",
+                "{what}: there are only two, so {} has to agree, too: keymesh approve {}",
                 self.can_agree.join(" or "),
-                short(&self.statement)
+                self.statement
             ),
             StatementStatus::Waits { have, required } => {
                 format!("{what}: {have} of {required} agreed; waits for {}", self.can_agree.join(" or "))

@@ -4,12 +4,13 @@
 //! change by typing its name, and a script has to give its complete id.
 
 use clap::Args;
-use keymesh_admin::error::AdminError;
+use keymesh_admin::error::{AdminError, ErrorKind};
 use keymesh_admin::inbox::approve::{Approvable, Choice, named, numbered};
 use keymesh_admin::inbox::{Change, Inbox, Proposal};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::Render as _;
 use keymesh_admin::text::format::{harmless, printable};
+use keymesh_admin::text::ids::short;
 use keymesh_admin::text::view::Detail;
 use keymesh_admin::{approval, disk, proposal};
 use keymesh_wire::ids::StatementId;
@@ -34,16 +35,28 @@ pub struct Approve {
     /// Propose to move all disks whose requests have a valid proof, a silent owner and no rival
     #[arg(long, conflicts_with = "machine")]
     disks: bool,
+    /// Approve a proposal of this person, who lost the right to it or is suspended; needs the proposal's complete id
+    #[arg(long, value_name = "NAME|ID", requires = "machine")]
+    by: Option<String>,
 }
 
 /// Runs the command.
 pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
+    let id = approve.machine.as_deref().and_then(|text| text.parse::<StatementId>().ok());
+    if let Some(by) = &approve.by {
+        let incomplete = || AdminError::usage("--by needs the complete id of a proposal").hint("see `keymesh pending`");
+        return endorse_by_id(env, id.ok_or_else(incomplete)?, Some(by));
+    }
     let mut inbox = Inbox::read(env)?;
     if approve.disks {
         return Consent::default().apply(env, disk::grant(env, &inbox.clear_disks())?);
     }
     if let Some(text) = &approve.machine {
-        return agree(env, &inbox, named(&inbox, text, spelling(env))?, Some(text));
+        return match (named(&inbox, text, spelling(env)), id) {
+            // The inbox lists only one of several equal changes, and no decision that is in effect with too little support.
+            (Err(error), Some(id)) if error.kind == ErrorKind::NotFound => endorse_by_id(env, id, None),
+            (choice, _) => agree(env, &inbox, choice?, Some(text)),
+        };
     }
     if !is_asked(env) || inbox.is_done() {
         return Ok(Output::of(&inbox, Detail::Summary));
@@ -86,6 +99,23 @@ fn machine(env: &Env, requests: &Approvable<'_>) -> Result<Output, AdminError> {
     confirm::apply(env, requests.approve(env)?)
 }
 
+fn endorse_by_id(env: &Env, id: StatementId, by: Option<&str>) -> Result<Output, AdminError> {
+    let ids = [id.to_string()];
+    Consent::default().confirm_holders(env, &ids)?;
+    let plan = proposal::endorse(env, &ids, by)?;
+    if is_asked(env) && !plan.consequences().changes.is_empty() {
+        confirm_by_name(&short(&id))?;
+    }
+    Consent::default().apply(env, plan)
+}
+
+fn confirm_by_name(name: &str) -> Result<(), AdminError> {
+    if confirm::answer(&printable(&format!("This changes rights or rules. To agree, type `{name}`:")))? != name {
+        return Err(AdminError::declined().hint(format!("the answer was not `{name}`")));
+    }
+    Ok(())
+}
+
 fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output, AdminError> {
     let (name, mut chosen, mut left) = (change.name(), change.proposals().to_vec(), Vec::new());
     let ids = |proposals: &[&Proposal]| -> String {
@@ -102,16 +132,15 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
             Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
         }
         env.progress(harmless(&format!("{}\n", change.describe())));
-        if confirm::answer(&printable(&format!("This changes rights or rules. To agree, type `{name}`:")))? != name {
-            return Err(AdminError::declined().hint(format!("the answer was not `{name}`")));
-        }
+        confirm_by_name(&name)?;
     } else {
         // The author could add proposals to the change after the script has checked it.
         let id = named.and_then(|text| text.parse::<StatementId>().ok());
         (chosen, left) = chosen.into_iter().partition(|one| Some(one.pending.statement) == id);
         if chosen.is_empty() {
+            let commands = Vec::from_iter(left.iter().map(|one| format!("keymesh approve {}", one.pending.statement)));
             return Err(AdminError::usage("in scripts, a change of rights or rules needs its complete id")
-                .hint(format!("check it with `keymesh pending`, then run: keymesh endorse{}", ids(&left))));
+                .hint(format!("check it with `keymesh pending`, then run: {}", commands.join("; "))));
         }
     }
     let listed: Vec<_> = chosen.iter().map(|one| &one.pending).collect();

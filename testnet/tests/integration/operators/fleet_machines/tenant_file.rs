@@ -163,7 +163,7 @@ fn a_ci_proposes_and_admins_see_who_loses_keys() {
         "policy history",
         "",
         0,
-        &format!("0 of 2 agreed to its whole change: keymesh endorse {}", &typo[..12]),
+        &format!("0 of 2 agreed to its whole change: keymesh approve {}", &typo[..12]),
     );
     scene.admin(&format!("endorse {typo}"));
     assert_eq!(scene.applied("ci", "tenant.toml --prune", 0)["other_proposals"][0]["state"], "withdrawn");

@@ -141,7 +141,7 @@ pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &Sho
     let id = pending.statement.to_string();
     let agree = if lost.is_some() {
         // Commands refuse such a proposal unless its author is named.
-        ShellCommand::new("endorse")
+        ShellCommand::new("approve")
             .option("tenant", &state.name)
             .option("by", &pending.author.to_string())
             .argument(&id)
@@ -166,7 +166,7 @@ pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &Sho
                         LostRight::Suspended => "Its author was suspended since.",
                         LostRight::Ended => "Its author no longer has this right.",
                     }
-                    @if !is_outdated { " Endorse it only if you know why it is needed." }
+                    @if !is_outdated { " Approve it only if you know why it is needed." }
                 }
             }
             @if let Some(effect) = change.irreversible { p.bad { strong { "Permanent: " } (effect) } }
