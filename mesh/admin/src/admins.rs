@@ -19,6 +19,7 @@ use crate::session::env::Env;
 use crate::session::{author, equal_proposal, names};
 use crate::text::format::list_words;
 use crate::text::names::Names;
+use crate::warning::WarningKind;
 
 /// Proposes a new admin or operator. With `allow_same_name`, another one may have the person's name.
 pub fn add(env: &Env, role: Role, person: &Person, allow_same_name: bool) -> Result<Plan, AdminError> {
@@ -145,7 +146,10 @@ fn send(env: &Env, changes: ChangeSet, what: String, who: PrincipalId) -> Result
     };
     // A new admin counts only once the change is final.
     let admins = sent.held.document.mesh().map_or_else(|| &sent.held.tenant().admins, |mesh| &mesh.admins);
-    Ok(changed(sent.report(), &what, who, Admins::of(admins, role).warning()))
+    let warning = Admins::of(admins, role).warning();
+    // The plan may have said the same, so that only scripts still need it.
+    let is_new = env.warnings().iter().all(|given| given.kind != WarningKind::Lockout);
+    Ok(changed(sent.report(), &what, who, warning.clone().filter(|_| is_new)).facts(json!({ "warning": warning })))
 }
 
 fn role(changes: &ChangeSet) -> Role {

@@ -192,8 +192,11 @@ impl PlannedChange {
     }
 
     /// Describes the statements that a change set would send. An endorsement counts as the proposal that it supports.
+    ///
+    /// The set is complete at this point, so this also warns of the losses that the mesh would no longer survive.
     #[doc(hidden)]
     pub fn all<G: BaseState>(env: &Env, changes: &ChangeSet<G>) -> Vec<Self> {
+        changes.warn_of_lost_redundancy(env);
         let document = changes.held.whole_document();
         let (tenant, names) = match document.and_then(|document| document.mesh()) {
             Some(mesh) => (None, Names::of_mesh(mesh)),

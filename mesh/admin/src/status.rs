@@ -2,6 +2,7 @@
 //!
 //! The list of expected nodes and documents comes from the mesh's signed document.
 
+mod losses;
 mod missing_rules;
 mod next_step;
 mod waiting;
@@ -9,10 +10,11 @@ mod waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use keymesh_advisor::conditions::list::LOCKED_OUT;
+use keymesh_advisor::conditions::list::{LOCKED_OUT, WAITING_DISKS};
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::list::Proposal;
+use keymesh_advisor::survival::Reserves;
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
@@ -21,6 +23,7 @@ use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 use keymesh_wire::rfc3339;
 use serde::Serialize;
 
+use self::losses::Losses;
 use self::next_step::{Progress, TenantProgress, first_tenant, is_restoring, next_step};
 use self::waiting::Waiting;
 use crate::approval;
@@ -34,6 +37,7 @@ use crate::report::removed_nodes::{needed_by_tenants, only_removed, removed_node
 use crate::report::status::conditions as reports;
 use crate::report::status::conditions::{ConditionReport, Places};
 use crate::report::status::{self, DigestReport, DocumentReport, MeshStatus, NodeReport, PendingRevocation};
+use crate::session::change_set::BaseState;
 use crate::session::connect::{self, FetchedDocument};
 use crate::session::env::Env;
 use crate::session::forgotten_denials::SignedDenials;
@@ -53,6 +57,7 @@ pub struct StatusReport {
     #[serde(flatten)]
     pub mesh: MeshStatus,
     waiting: Waiting,
+    losses: Losses,
     /// The most urgent thing to do, if there is any.
     next: Option<String>,
     /// True if the user asked for a check, and the mesh fails it.
@@ -89,8 +94,9 @@ impl Render for StatusReport {
         let (first, others) = text.split_at(text.find('\n').unwrap_or(text.len()));
         let next = [printable(&format!("next: {}", self.next.as_deref().unwrap_or("nothing is urgent")))];
         format!(
-            "{first}{}{others}",
-            self.waiting.lines().chain(next).map(|line| format!("\n{line}")).collect::<String>()
+            "{first}{}{others}\n\n{}",
+            self.waiting.lines().chain(next).map(|line| format!("\n{line}")).collect::<String>(),
+            self.losses.text(view)
         )
     }
 
@@ -141,15 +147,27 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
             .iter()
             .filter_map(|read| conditions::of_backups(&*read.state, &around, writers.get(&read.state.id().into())?)),
     );
+    let seen = reports::observations(&nodes);
+    let of_mesh = held.map(|held| (held.document.id(), Reserves::of_mesh(held.mesh(), &around).rows(&seen)));
+    let of_tenants = tenants.read.iter().map(|read| (read.state.id().into(), read.reserves.rows(&seen)));
+    let rows: Vec<_> = of_mesh.into_iter().chain(of_tenants).collect();
+    found.extend(losses::compare_with_earlier(env, &rows));
+    let losses = Losses::new(&rows, places.tenants.len().saturating_sub(tenants.read.len()));
     let conditions = reports::reports(&nodes, &places, &read, &found);
-    let releases = reports::releases(&nodes, &places, &read, &found);
-    let waiting = Waiting::read(env, held, &tenants.read);
+    let mut releases = reports::releases(&nodes, &places, &read, &found);
+    for (tenant, (_, releases)) in places.tenants.keys().zip(&mut releases) {
+        if tenants.read.iter().any(|read| read.state.id() == *tenant && read.reserves.are_releases_in_doubt(&seen)) {
+            *releases = Releases::Unknown.max(*releases);
+        }
+    }
+    let is_restoring = held.is_some_and(|held| is_restoring(held, &tenants.read));
+    let waiting = Waiting::read(env, held, &tenants.read, is_restoring);
     let selected = selected_tenant(env).map(|(tenant, _)| tenant);
     let is_meant = |read: &&CheckedTenant| selected.map_or(tenants.read.len() == 1, |tenant| read.state.id() == tenant);
     let progress = Progress {
         awaits_admission: held.is_some_and(|held| held.mesh().nodes.is_empty()) && !survey.awaited.is_empty(),
         first_tenant: held.filter(|_| places.tenants.is_empty()).map(|held| first_tenant(held.mesh())),
-        is_restoring: held.is_some_and(|held| is_restoring(held, &tenants.read)),
+        is_restoring,
         approval: waiting.command(),
         tenant: tenants
             .read
@@ -163,9 +181,9 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let report = MeshStatus {
         mesh: env.mesh()?,
         warnings: conditions.iter().map(ConditionReport::line).collect(),
+        answer: answer(&releases, &conditions),
         conditions,
         machines_get_keys: releases.iter().map(|(tenant, releases)| (tenant.clone(), releases.name())).collect(),
-        answer: conditions::answer(&releases),
         nodes,
         documents,
         pending_revocations: tenants.read.iter().flat_map(|read| read.pending_revocations(env)).collect(),
@@ -175,7 +193,14 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().chain(missing_rules).collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok(StatusReport { mesh: report, waiting, next, has_failed, only_removed })
+    Ok(StatusReport { mesh: report, waiting, losses, next, has_failed, only_removed })
+}
+
+/// Says whether machines get their keys, also for new disks.
+fn answer(releases: &[(String, Releases)], conditions: &[ConditionReport]) -> String {
+    let waiting = conditions.iter().filter(|one| one.code == WAITING_DISKS);
+    let waiting = waiting.map(|one| format!("; new disks of {} wait for a backup", one.subject));
+    conditions::answer(releases) + &String::from_iter(waiting)
 }
 
 /// Returns what the mesh's document and the nodes' reports say about the nodes.
@@ -302,6 +327,9 @@ impl<T> Tenants<T> {
 struct CheckedTenant {
     state: Arc<PartialState>,
     summary: Summary,
+    reserves: Reserves,
+    /// The number of proposals that lack endorsements, but should get none.
+    outdated: usize,
     findings: Vec<Finding>,
     /// Describes the user's denials that it lacks.
     forgotten: Option<String>,
@@ -321,14 +349,34 @@ impl CheckedTenant {
         // Other lines name the nodes that do not answer.
         let waiting = approval::is_required(&*state).then(|| approval::reported(env, &part).ok()).flatten();
         let around = reports::in_tenant(around, nodes, state.id());
-        let summary = part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets())?;
+        let mut summary =
+            part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets().with_reserves())?;
+        let reserves = summary.reserves.take().ok_or_else(excerpts::insufficient)?;
+        let outdated = match part.whole_document() {
+            Some(document) => waiting::count_outdated(document, Proposal::all(document)),
+            // Nodes refuse this excerpt if a proposal is outdated.
+            None if summary.proposals > 0 => part.undecided().map(|_| 0)?,
+            None => 0,
+        };
         let mut findings = summary.findings(state.id()).ok_or_else(excerpts::insufficient)?;
         if reports::has_locked_out_machines(nodes, &state.id()) {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();
             findings.extend(Finding::about(state.assume_loaded(), LOCKED_OUT, details));
         }
+        if reserves.do_new_disks_wait(&reports::observations(nodes)) {
+            findings.extend(Finding::about(state.assume_loaded(), WAITING_DISKS, String::new()));
+        }
         let (disks, erasures) = disk::reported(env, &mut part)?;
-        Ok(Self { disks, erasures, forgotten: denials.missing_in_tenant(env, &mut part)?, state, summary, findings })
+        Ok(Self {
+            disks,
+            erasures,
+            forgotten: denials.missing_in_tenant(env, &mut part)?,
+            state,
+            summary,
+            reserves,
+            outdated,
+            findings,
+        })
     }
 
     /// Returns the last drill of the newest recovery holders of each needed root.

@@ -68,6 +68,8 @@ pub enum WarningKind {
     EarlierReshare,
     /// One more lost key would prevent all changes of admins or operators.
     Lockout,
+    /// The mesh survives fewer losses after a change.
+    LostRedundancy,
 }
 
 impl fmt::Display for Warning {

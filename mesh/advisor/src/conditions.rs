@@ -26,7 +26,7 @@
 
 mod backup_failure;
 mod backups;
-mod custody;
+pub(crate) mod custody;
 mod fleets;
 mod hindrance;
 mod keys;

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | What do `keymesh status`, `/healthz`, metrics, alerts and the console report? | [`conditions`] |
 //! | Which nodes does a new mesh need, and which failures does it survive? | [`planner`] |
+//! | Which losses does a mesh survive now, and after a decision? | [`survival`] |
 //! | What would a policy change, and why is a request refused? | [`policy`], [`outlook`] |
 //! | Who can get a key? | [`access`] |
 //! | Who would have got a key in the past? | [`history`] |
@@ -44,6 +45,8 @@ pub mod published_roots;
 pub mod requests;
 #[doc(hidden)]
 pub mod root_options;
+#[doc(hidden)]
+pub mod survival;
 pub mod token_rules;
 pub mod trust_basis;
 pub mod words;

@@ -158,6 +158,7 @@ fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
     assert_eq!((file.matches("\"released\"").count(), file.matches("\"allowed\"").count()), (1, 1), "{file}");
     browser.shows("/releases?decision=refused", "3 times");
     browser.shows("/", "<b>3</b> allowed");
+    browser.shows("/", "no holders can recover a root yet");
     let wrong = browser.get("/releases?machine=i-10&since=yesterday");
     assert!(wrong.status == 400 && text(wrong).contains("value=\"i-10\""), "the form keeps its values");
 

@@ -40,9 +40,12 @@ sed -i "s/<SUBSCRIPTION>/$SUBSCRIPTION/; /^clouds/d" keymesh-plan/tenant.toml
 for signer in Ann/ann.key bob.key; do keymesh evidence trust --kind azure --cert cloud/azure-root.pem --as $signer; done"#;
 
 const CHECKS: &str = r#"
+next_is 'with the user data in web.user-data'
 keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7480 join web.join --disk web-1/data.img
 next_is 'nothing is urgent'
 keymesh status --check=warnings
+[ "$(sed -n '/^LOSS OF ONE/,$p' status | grep -c '  yes  ')" = 7 ] || { cat status; exit 1; }
+keymesh person revoke cleo --dry-run 2>&1 | grep 'cannot spare one operator'
 keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
 keymesh node add > options; grep 'like aws-1, azure-1 and gcp-1' options; grep -e "--backup $PWD/bucket-2 --backup-to safe" options
 keymesh person new guest --out guest.key

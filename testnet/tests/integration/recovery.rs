@@ -154,6 +154,7 @@ fn a_lost_mesh_is_restored_as_written() {
             "back_up; sleep 1; back_up; [ $(ls backups | wc -l) = 2 ]".to_owned(),
             continuous_backup(),
             // Only n1 has a continuous backup.
+            "keymesh status | grep '; new disks of tenant .* wait for a backup$'".to_owned(),
             "keymesh machine add db-1 --key default/keys/unsaved".to_owned(),
             "if timeout 8 keymesh-agent --config db-1/agent.toml join db-1.join --disk db-1/unsaved.img 2>&1; then exit 1; fi".to_owned(),
             "crash n1 n2 n3; rm -r n1 n2 n3".to_owned(),

@@ -28,9 +28,9 @@ use crate::report::pending::Gap;
 use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
+use crate::session::lost_redundancy;
 use crate::session::places::{Place, Places};
 use crate::text::names::Names;
-use crate::warning::WarningKind;
 
 /// Shows what revoking a person would do, and signs nothing.
 pub fn preview(env: &Env, who: &str) -> Result<RevokedPerson, AdminError> {
@@ -49,7 +49,15 @@ pub fn plan(env: &Env, who: &str) -> Result<Plan<RevokedPerson>, AdminError> {
     let impact = if report.places.is_empty() { Vec::new() } else { report.plan() };
     Ok(Draft::with(signed).changes(planned).warn(impact).then(move |env, signed| {
         report.places = end(env, signed, &report.subject);
-        let has_rotated = report.places.iter().filter_map(|place| place.keys.as_ref()).any(RotationReport::has_rotated);
+        let may_have_volumes = |place: &&PlaceOutcome| {
+            !place.notes.is_empty() || !known_versions::are_only_at_gateways(&place.known_versions)
+        };
+        let has_rotated = report
+            .places
+            .iter()
+            .filter(may_have_volumes)
+            .filter_map(|place| place.keys.as_ref())
+            .any(RotationReport::has_rotated);
         report.next = next_steps::everywhere(&report.subject.name(), was_operator, has_rotated);
         report.complete = report.unread.is_empty()
             && env.unconfirmed().is_none()
@@ -195,7 +203,8 @@ impl OpenPlace {
         let Some(who) = subject.principal else { return found };
         let (document, names) = (found.place.document(), &found.place.names);
         found.ending = Ending::plan(document, who, signer, names);
-        found.ending.remaining.iter().for_each(|warning| env.warn(WarningKind::Lockout, warning));
+        // A preview signs nothing, so it gets no warnings from a change set.
+        lost_redundancy::warn(env, document.state(), &found.ending.decisions());
         if let Some(tenant) = document.tenant() {
             found.machines = launched(document, tenant, &who);
             // A machine that keeps its access gets every new version, too, so its keys would never be done.

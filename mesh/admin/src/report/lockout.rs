@@ -30,15 +30,6 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the warning about two admins, which starts with these words.
-    pub(crate) fn warning_of_two(self, start: &str) -> String {
-        let (noun, add) = (self.noun(), self.add());
-        format!(
-            "{start} only two {noun}s, and adding or removing one needs both keys. If one key is lost or one {noun} \
-             refuses, this can no longer be changed; have at least three: {add}"
-        )
-    }
-
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Admin => "admin",
@@ -101,7 +92,10 @@ impl Admins {
                 "WARNING: there is only one {noun}. If this key is lost, no further changes are possible; have at \
                  least three: {add}"
             )),
-            2 => Some(self.role.warning_of_two("WARNING: there are")),
+            2 => Some(format!(
+                "WARNING: there are only two {noun}s, and adding or removing one needs both keys. If one key is lost or one \
+                 {noun} refuses, this can no longer be changed; have at least three: {add}"
+            )),
             _ if self.depends_on_each() => Some(format!(
                 "WARNING: adding or removing an {noun} needs all {needed} {noun}s who can act. If one more key is \
                  lost, this can no longer be changed"

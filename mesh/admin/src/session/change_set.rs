@@ -26,8 +26,8 @@ use keymesh_advisor::proposal::fate::Fate;
 use keymesh_client::committee_proof::count_named_by;
 use keymesh_client::error::ClientError;
 use keymesh_mesh::masks::Sealed;
-use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::{Admin, Root};
+use keymesh_mesh::state::{Document, DocumentState};
 use keymesh_wire::body::{Body, KeyState, MaskScope};
 use keymesh_wire::entries::Stage;
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId};
@@ -76,6 +76,8 @@ pub struct ChangeSet<G = FetchedDocument> {
     is_raced: bool,
     warnings: Vec<Warning>,
     is_left_to_command: fn(&Warning) -> bool,
+    /// The state before the first decision that changes which losses the mesh survives.
+    state_before: Option<Arc<DocumentState>>,
 }
 
 /// One statement of a set.
@@ -166,6 +168,7 @@ impl<G: BaseState> ChangeSet<G> {
             is_raced: false,
             warnings: Vec::new(),
             is_left_to_command: |_| false,
+            state_before: None,
         }
     }
 
@@ -182,7 +185,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Reads the document again and drops the statements that were not sent.
     pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
-        (self.changes, self.steps, self.whole, self.blobs, self.warnings) = Default::default();
+        (self.changes, self.steps, self.whole, self.blobs, self.warnings, self.state_before) = Default::default();
         self.held.reread(env)
     }
 
@@ -225,6 +228,7 @@ impl<G: BaseState> ChangeSet<G> {
         let equal = self.held.equal_proposal(env, &who, body, &unsent);
         let is_done = equal.as_ref().is_some_and(|equal| equal.is_done);
         let warnings = if is_done { Vec::new() } else { self.assess(env, body) };
+        self.keep_state_before(body);
         let id = self.add_or_support(env, body, equal)?;
         self.warn(env, warnings);
         Ok(id)

@@ -3,9 +3,11 @@
 //! Outages come first, then decisions that wait, then other faults, and then the missing parts of the set-up, in the order of
 //! `docs/guide/production.md`. Notes never become the next step, because their remedies have costs that the user has to weigh.
 
+use std::path::Path;
+
 use keymesh_advisor::conditions::LOST_ROOT;
 use keymesh_advisor::conditions::Severity;
-use keymesh_advisor::conditions::list::NO_ROOT;
+use keymesh_advisor::conditions::list::{LOST_REDUNDANCY, NO_ROOT};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::MeshState;
 
@@ -116,6 +118,12 @@ impl TenantProgress {
             )
         } else {
             let fleet = self.empty_fleet.as_ref()?;
+            // `keymesh fleet file` changes nothing in the mesh, so only its output shows that it ran.
+            if Path::new(&format!("{fleet}.user-data")).is_file() {
+                return Some(format!(
+                    "launch the first machine of fleet {fleet}, with the user data in {fleet}.user-data"
+                ));
+            }
             format!(
                 "launch the first machine of fleet {fleet}; for a disk that is created empty, this writes its user data: keymesh fleet \
                  file {fleet} --disk DISK --new-disk --mount DIRECTORY{flag}"
@@ -127,7 +135,7 @@ impl TenantProgress {
 /// Returns the next step, or `None` if at most notes are left. The most urgent of the `conditions` comes first.
 pub(super) fn next_step(progress: &Progress, conditions: &[ConditionReport]) -> Option<String> {
     let first = |severity: Severity, with_set_up: bool| {
-        let is_set_up = |code: &str| code == NO_HOLDERS || NO_BACKUP.contains(&code);
+        let is_set_up = |code: &str| [NO_HOLDERS, LOST_REDUNDANCY].contains(&code) || NO_BACKUP.contains(&code);
         let mut found = conditions.iter().filter(|one| one.severity == severity.name());
         found
             .find(|one| with_set_up || !is_set_up(&one.code))
@@ -140,7 +148,7 @@ pub(super) fn next_step(progress: &Progress, conditions: &[ConditionReport]) -> 
         );
     }
     if progress.awaits_admission {
-        return Some("another operator agrees to the admission of the nodes: keymesh approve".to_owned());
+        return Some("another operator approves the admission of the nodes: keymesh approve".to_owned());
     }
     first(Severity::Critical, true)
         .or_else(|| Some(format!("a person who has not agreed yet decides: {}", progress.approval.as_ref()?)))

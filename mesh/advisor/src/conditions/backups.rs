@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::KeyState;
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
@@ -35,11 +35,23 @@ pub struct BackupProgress {
     /// The end of the credentials, if it is known and near.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials_end: Option<WallTime>,
+    /// The hashes of the recipients' public keys, once the node has read their cards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recipients: Option<BTreeSet<BlobHash>>,
 }
 
 impl BackupProgress {
     pub fn new(reach: Option<WallTime>, lag: Millis, is_failing: bool) -> Self {
-        Self { reach, lag, is_failing, failure: None, credentials_end: None }
+        Self { reach, lag, is_failing, failure: None, credentials_end: None, recipients: None }
+    }
+
+    /// Returns true if the backup is complete, and keeps up with the node.
+    pub fn is_current(&self) -> bool {
+        self.reach.is_some() && !self.is_late()
+    }
+
+    pub(crate) fn is_late(&self) -> bool {
+        self.is_failing || self.lag > MAX_LAG
     }
 
     /// Returns true if the destination needs attention.

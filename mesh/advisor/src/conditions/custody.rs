@@ -109,9 +109,12 @@ pub(super) fn no_lease(state: &TenantState, around: &Surroundings) -> Option<Str
 
 /// The tenant has leased keys, and no node can release them.
 pub(super) fn no_lessee(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let details = missing_lessees(state, around)?;
+    missing_lessees(state, around).filter(|_| has_leased_keys(state))
+}
+
+pub(crate) fn has_leased_keys(state: &TenantState) -> bool {
     let mut leased = state.keyrings.iter().filter(|(_, keyring)| keyring.class != CustodyClass::Quorum);
-    leased.any(|(id, _)| state.keys_in(&Scope::Keyring(*id)) > 0).then_some(details)
+    leased.any(|(id, _)| state.keys_in(&Scope::Keyring(*id)) > 0)
 }
 
 /// Names the nodes that may lease, if none of them can.

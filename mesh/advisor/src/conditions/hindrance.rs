@@ -74,12 +74,12 @@ impl Surroundings {
         }
     }
 
-    pub(super) fn of_lessee(&self, state: &TenantState, node: &NodeId) -> Option<Hindrance> {
+    pub(crate) fn of_lessee(&self, state: &TenantState, node: &NodeId) -> Option<Hindrance> {
         self.of_node(state, node).filter(|hindrance| *hindrance != Hindrance::Fenced)
     }
 
     /// Returns the reason why a member of a root's committee cannot contribute.
-    pub(super) fn of_custodian(
+    pub(crate) fn of_custodian(
         &self,
         state: &TenantState,
         (root, committee): (RootId, &RootCommittee),

@@ -31,6 +31,12 @@ pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
 pub const LOCKED_OUT: &str = "locked-out-machines";
 pub const NO_ROOT: &str = "no-root";
+#[doc(hidden)]
+pub const LOST_REDUNDANCY: &str = "lost-redundancy";
+#[doc(hidden)]
+pub const WAITING_DISKS: &str = "waiting-disks";
+#[doc(hidden)]
+pub const KEYS_WITHOUT_BACKUP: &str = "keys-without-backup";
 
 /// The codes of the conditions that `/healthz` showed at level 3. This list never grows.
 pub(super) const LIMITS_OF_LEVEL_3: [&str; 20] = [
@@ -313,6 +319,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("uncopied-audit-records", Warning, Check::Node(node::uncopied_records))
         .says("its audit records have had no copy on another node for a minute")
         .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
+    Condition::new(WAITING_DISKS, Warning, Check::Survey(|_| Vec::new()))
+        .says("new disks wait for their keys, because too few custodians write the required backup")
+        .remedy("repair the backups of the nodes that the other warnings name, or run `keymesh backup require --off --tenant TENANT`"),
     Condition::new("lagging-backup", Warning, Check::Node(backups::lagging))
         .says("its continuous backup fails or is behind, so a disaster can lose new keys and revocations")
         .remedy("its log has the details, and `keymesh backup probe` on its machine tries each destination")
@@ -412,6 +421,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("exposed-keys", Warning, Check::Keys(keys::exposed))
         .says("a replaced root protected keys that are in use, and anyone who opened it may know them")
         .remedy("`keymesh key rotate --due --tenant TENANT`, then `keymesh-agent volume rotate` on the machines"),
+    Condition::new(LOST_REDUNDANCY, Warning, Check::Survey(|_| Vec::new()))
+        .says("it can no longer spare what it once could")
+        .remedy("start or replace what is missing, as losses.md describes; if that is intended, delete the file `*.survived` next to your context"),
     // Weaknesses to remove in the next months.
     Condition::new(NO_ROOT, Info, Check::Tenant(tenant::no_root))
         .says("it has no root key yet, and so no keys")
@@ -427,7 +439,7 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("replaced-root", Info, Check::Tenant(tenant::replaced_roots))
         .says("a replaced root still exists")
         .remedy("`keymesh root replace --status --tenant TENANT` shows what is left to do"),
-    Condition::new("keys-without-backup", Info, Check::Keys(backups::keys_without_backup))
+    Condition::new(KEYS_WITHOUT_BACKUP, Info, Check::Keys(backups::keys_without_backup))
         .says("keys were created or rotated that no verified or continuous backup has yet")
         .remedy(NEW_BACKUP),
     Condition::new("aging-keys", Info, Check::Keys(keys::aging_soon))
@@ -435,13 +447,13 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("`keymesh key rotate --due --tenant TENANT` when they do"),
     Condition::new("awaited-nodes", Info, Check::Survey(survey::awaited))
         .says("the admission of nodes waits until other operators agree")
-        .remedy("`keymesh pending` shows it, and `keymesh endorse STATEMENT` agrees"),
+        .remedy("another operator runs `keymesh approve`"),
     Condition::new("mesh-proposals", Info, Check::Mesh(mesh::proposals))
         .says("proposals wait for other operators")
-        .remedy("`keymesh pending` shows them; endorse them, or withdraw them"),
+        .remedy("`keymesh inbox` shows them, and what each one needs"),
     Condition::new("proposals", Info, Check::Tenant(tenant::proposals))
         .says("proposals wait for other admins")
-        .remedy("`keymesh pending --tenant TENANT` shows them; endorse them, or withdraw them"),
+        .remedy("`keymesh inbox --tenant TENANT` shows them, and what each one needs"),
     Condition::new("untested-holders", Info, Check::Tenant(tenant::drills))
         .says("recovery holders passed no drill within half a year, so they may be unable to recover the root")
         .remedy("`keymesh root drill --tenant TENANT`"),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::conditions::{self, CONDITIONS, Check, Condition, Finding, Hindrance, Surroundings};
 use keymesh_advisor::fleets::FleetStatus;
+use keymesh_advisor::survival::Reserves;
 use keymesh_mesh::state::tenant::{Denial, Root};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, HolderSet, Subject};
@@ -38,6 +39,8 @@ pub struct SummaryQuery {
     /// True to list the fleets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     fleets: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    reserves: bool,
 }
 
 /// Everything in a tenant that needs attention.
@@ -58,6 +61,10 @@ pub struct Summary {
     pub agreed: usize,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleets: Vec<FleetStatus>,
+    /// Absent unless it was requested, and from nodes of earlier versions.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserves: Option<Reserves>,
 }
 
 /// A revocation that too few custodians have stored.
@@ -97,7 +104,19 @@ impl SummaryQuery {
             without_lease: _,
             locked_out: _,
         } = around.clone();
-        Self { now, up, names, without_share, without_token, levels, hindered, backed_up, waiting, fleets: false }
+        Self {
+            now,
+            up,
+            names,
+            without_share,
+            without_token,
+            levels,
+            hindered,
+            backed_up,
+            waiting,
+            fleets: false,
+            reserves: false,
+        }
     }
 
     /// Also asks for the list of fleets.
@@ -106,13 +125,30 @@ impl SummaryQuery {
         Self { fleets: true, ..self }
     }
 
+    /// Also asks for the facts that decide which losses the tenant survives.
+    #[must_use]
+    pub fn with_reserves(self) -> Self {
+        Self { reserves: true, ..self }
+    }
+
     pub fn for_fleets(now: WallTime) -> Self {
         Self { now, fleets: true, ..Self::default() }
     }
 
     fn surroundings(&self) -> Surroundings {
-        let Self { now, up, names, without_share, without_token, levels, hindered, backed_up, waiting: _, fleets: _ } =
-            self.clone();
+        let Self {
+            now,
+            up,
+            names,
+            without_share,
+            without_token,
+            levels,
+            hindered,
+            backed_up,
+            waiting: _,
+            fleets: _,
+            reserves: _,
+        } = self.clone();
         Surroundings {
             now,
             up,
@@ -161,6 +197,7 @@ impl Summary {
             proposals: tenant.pending.iter().filter(|one| one.persons.len() < one.required).count(),
             agreed: tenant.pending.iter().filter(|one| one.persons.len() >= one.required).count(),
             fleets: if query.fleets { FleetStatus::all(tenant, query.now) } else { Vec::new() },
+            reserves: query.reserves.then(|| Reserves::of_tenant(tenant, &around)),
         })
     }
 

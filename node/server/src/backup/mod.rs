@@ -75,6 +75,7 @@ impl Backups {
             let mut progress = BackupProgress::new(reach, lag, is_failing);
             progress.failure = error.filter(|_| is_failing).map(|error| error.failure);
             progress.credentials_end = credentials_end;
+            progress.recipients.clone_from(&destination.confirmations().recipients);
             progress
         };
         self.destinations.iter().map(of).collect()

@@ -22,9 +22,13 @@ pub const STEPS: &[Step] = &[Step { name: LAST_STEP, weight: |model| model.weigh
 
 /// Merges the destinations without the nodes, and checks that they have all keys, and that holders could open every volume.
 pub fn merge(life: &Life) -> Result<(), Fault> {
+    merge_from(life, &DESTINATIONS.join(" "), "safe.holder-key")
+}
+
+/// Does the same with only these destinations and this key.
+pub fn merge_from(life: &Life, destinations: &str, key: &str) -> Result<(), Fault> {
     life.remove(MERGED);
-    let line =
-        format!("--json backup merge {} --offline --holder safe.holder-key --out {MERGED}", DESTINATIONS.join(" "));
+    let line = format!("--json backup merge {destinations} --offline --holder {key} --out {MERGED}");
     let report = life.keymesh("ann").run(words(&line))?.printed().value;
     let tenant = list(&report["documents"]).iter().find(|document| document["name"] == "tenant acme");
     let members = life.model.members.values().filter(|member| !member.is_revoked);

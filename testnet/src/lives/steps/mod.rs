@@ -18,6 +18,7 @@ mod evidence;
 pub mod fleets;
 pub mod keys;
 mod logins;
+mod losses;
 pub mod machines;
 pub mod nodes;
 mod owners;
@@ -69,6 +70,7 @@ static TOPICS: &[&[Step]] = &[
     answers::STEPS,
     tenant_file::STEPS,
     refusals::STEPS,
+    losses::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

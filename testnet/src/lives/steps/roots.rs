@@ -27,13 +27,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "drill",
         weight: |model| model.weight(model.root().holders.is_some() && !model.has_lost_node(), 2),
-        run: |life| {
-            let (person, request) = (life.founder(), life.dice.name("drill"));
-            let set = life.dice.pick(&life.model.root().holders);
-            life.must(&person, &format!("root drill --set {set} --request {request}.request"))?;
-            let answers = backups::answer(life, &request)?;
-            life.must(&person, &format!("root drill {answers} --request {request}.request")).map(drop)
-        },
+        run: drill,
     },
     Step {
         name: "refresh-root",
@@ -68,6 +62,14 @@ pub const STEPS: &[Step] = &[
         run: end_old_versions,
     },
 ];
+
+pub fn drill(life: &mut Life) -> Result<(), Fault> {
+    let (person, request) = (life.founder(), life.dice.name("drill"));
+    let set = life.dice.pick(&life.model.root().holders);
+    life.must(&person, &format!("root drill --set {set} --request {request}.request"))?;
+    let answers = backups::answer(life, &request)?;
+    life.must(&person, &format!("root drill {answers} --request {request}.request")).map(drop)
+}
 
 pub fn name_holders(life: &mut Life) -> Result<(), Fault> {
     let cards = backups::HOLDERS.map(|holder| format!("{holder}.holder")).join(" ");

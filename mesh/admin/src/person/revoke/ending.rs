@@ -8,7 +8,6 @@ use keymesh_wire::body::{Body, Role, RoleRevocation, Scope};
 use keymesh_wire::ids::PrincipalId;
 
 use crate::report::lockout::{Admins, Role as Kind};
-use crate::session::change_set::name_of;
 use crate::session::right::Right;
 use crate::text::format::{count, list_words};
 use crate::text::names::{Names, scope_path};
@@ -22,8 +21,6 @@ pub struct Ending {
     pub blocked: Vec<String>,
     /// What the user should know before.
     pub warnings: Vec<String>,
-    /// A warning if too few admins remain to spare one.
-    pub remaining: Option<String>,
 }
 
 /// Returns the admins of a tenant or the operators of the mesh.
@@ -49,6 +46,10 @@ fn roles_of(tenant: &TenantState, who: &PrincipalId) -> BTreeSet<(Role, Scope)> 
 impl Ending {
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty() && self.blocked.is_empty()
+    }
+
+    pub fn decisions(&self) -> Vec<&Body> {
+        self.steps.iter().map(|(body, _)| body).collect()
     }
 
     /// Plans how `signer` ends the rights of `who`.
@@ -85,10 +86,6 @@ impl Ending {
                 }
             }
         }
-        if admins.len() == 3 && admins.contains_key(signer) {
-            let option = document.tenant().map(|tenant| format!(" --tenant {}", tenant.name)).unwrap_or_default();
-            self.remaining = Some(kind.warning_of_two(&format!("{} would have", name_of(document))) + &option);
-        }
         if admins.len() == 2 {
             self.warnings.push(format!(
                 "There are only {}, so {name} has to agree to the removal, too: keymesh approve. Until then, {name} stays \
@@ -113,6 +110,7 @@ impl Ending {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::survival::{Loss, Reserves};
     use keymesh_wire::body::{NewRoles, Person};
 
     use super::*;
@@ -129,11 +127,10 @@ mod tests {
 
     #[test]
     fn the_removal_of_the_third_operator_gets_a_warning() {
-        assert!(
-            plan(&TestDocument::mesh().document, "cem", "ann")
-                .remaining
-                .is_some_and(|text| text.contains("only two operators"))
-        );
+        let mesh = TestDocument::mesh().document;
+        let reserves = Reserves::of(mesh.state(), &Default::default());
+        let lost = reserves.lost_by(&plan(&mesh, "cem", "ann").decisions(), &Default::default());
+        assert_eq!(Vec::from_iter(lost.iter().map(|row| row.loss)), [Loss::Operator]);
     }
 
     #[test]

@@ -33,6 +33,9 @@ pub struct KnownVersion {
     pub machines: Vec<String>,
     /// The other machines with access that got it. Nothing shows whether they have encrypted all their data again.
     pub earlier_machines: Vec<String>,
+    /// The machines in both lists that are gateways of the keyring, and have no known volume with the key.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub gateways: Vec<String>,
 }
 
 /// Returns the versions of these keys that can still be released, with notes on logs that could not be read completely.
@@ -83,7 +86,9 @@ pub fn read(
                 present.or_else(|| Some(tenant.former_claim_of(&copy.change.agent)?.facts.instance.clone()))?;
             Some((instance, version_at(key, None, copy.change.time)?)).filter(|(instance, _)| has_access(instance))
         });
-        with_machines(known, &got, &certain.collect::<Vec<_>>(), &volumes.collect::<Vec<_>>())
+        let agents = tenant.gateways.get(&key.keyring).into_iter().flatten();
+        let gateways = agents.flat_map(|agent| tenant.enrolments_of(agent)).map(|(instance, _)| instance.to_owned());
+        with_machines(known, &got, &certain.collect::<Vec<_>>(), &volumes.collect::<Vec<_>>(), &gateways.collect())
     };
     (known.into_iter().flat_map(of_key).collect(), notes)
 }
@@ -98,7 +103,13 @@ fn version_at(key: &Key, named: Option<VersionId>, time: WallTime) -> Option<&Ke
 }
 
 /// Adds the machines to each version. They may have `got` some versions, and have left one only if a later one is `certain`.
-fn with_machines(known: &KnownKey, got: &[Use<'_>], certain: &[Use<'_>], volumes: &[Use<'_>]) -> Vec<KnownVersion> {
+fn with_machines(
+    known: &KnownKey,
+    got: &[Use<'_>],
+    certain: &[Use<'_>],
+    volumes: &[Use<'_>],
+    gateways: &BTreeSet<String>,
+) -> Vec<KnownVersion> {
     let mut latest: BTreeMap<&String, WallTime> = BTreeMap::new();
     for (machine, version) in certain {
         let time = latest.entry(machine).or_default();
@@ -111,7 +122,10 @@ fn with_machines(known: &KnownKey, got: &[Use<'_>], certain: &[Use<'_>], volumes
         let machines: BTreeSet<&String> =
             last.chain(volumes.iter().filter(is_it)).map(|(machine, _)| machine).collect();
         let all: BTreeSet<&String> = got.iter().filter(is_it).map(|(machine, _)| machine).collect();
+        let has_no_volume =
+            |gateway: &&String| all.contains(gateway) && volumes.iter().all(|(machine, _)| machine != *gateway);
         KnownVersion {
+            gateways: gateways.iter().filter(has_no_volume).cloned().collect(),
             key: known.key,
             path: known.path.clone(),
             version: *id,
@@ -122,14 +136,25 @@ fn with_machines(known: &KnownKey, got: &[Use<'_>], certain: &[Use<'_>], volumes
     known.versions.iter().map(with_machines).collect()
 }
 
+/// Returns true if gateways got some of these versions, and no other machine got any.
+pub fn are_only_at_gateways(versions: &[KnownVersion]) -> bool {
+    versions.iter().any(|known| !known.gateways.is_empty())
+        && versions.iter().all(|known| known.gateways.len() == known.machines.len() + known.earlier_machines.len())
+}
+
 /// Lists the versions, first those that machines use.
 pub fn describe(versions: &[KnownVersion], name: &str) -> Vec<String> {
     let mut sorted: Vec<&KnownVersion> = versions.iter().collect();
     sorted.sort_by_key(|known| (known.machines.is_empty(), &known.path));
     let line = |known: &&KnownVersion| {
         let mut line = format!("{name} could have known {} of {}", short(&known.version), known.path);
-        if !known.machines.is_empty() {
-            line += &format!("; still in use on {}: keymesh-agent volume rotate", abridged(&known.machines));
+        let (gateways, others): (Vec<String>, Vec<String>) =
+            known.machines.iter().cloned().partition(|machine| known.gateways.contains(machine));
+        if !others.is_empty() {
+            line += &format!("; still in use on {}: keymesh-agent volume rotate", abridged(&others));
+        }
+        if !gateways.is_empty() {
+            line += &format!("; clients of {} still use it, so let them encrypt their data again", abridged(&gateways));
         }
         if !known.earlier_machines.is_empty() {
             line +=
@@ -140,4 +165,28 @@ pub fn describe(versions: &[KnownVersion], name: &str) -> Vec<String> {
     let more = sorted.len().checked_sub(MAX_LINES).filter(|more| *more > 0);
     let more = more.map(|more| format!("--json lists {}", count(more, "other version")));
     sorted.iter().take(MAX_LINES).map(line).chain(more).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::document::version;
+
+    #[test]
+    fn a_gateway_gets_no_advice_about_volumes() {
+        let used_by = |machines: &[&str]| {
+            [KnownVersion {
+                key: KeyId::from_bytes([1; 32]),
+                path: "pay/vault/transit".into(),
+                version: version(1).version,
+                machines: machines.iter().map(ToString::to_string).collect(),
+                earlier_machines: Vec::new(),
+                gateways: vec!["gw".into()],
+            }]
+        };
+        let (gateway, both) = (used_by(&["gw"]), used_by(&["db", "gw"]));
+        assert!(are_only_at_gateways(&gateway) && !are_only_at_gateways(&both));
+        assert!(!describe(&gateway, "bob")[0].contains("volume"));
+        assert!(describe(&both, "bob")[0].contains("on db: keymesh-agent volume rotate; clients of gw"));
+    }
 }

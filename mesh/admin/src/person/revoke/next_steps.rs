@@ -147,7 +147,8 @@ fn of_key(
 pub fn everywhere(name: &str, was_operator: bool, has_rotated: bool) -> Vec<NextStep> {
     let mut steps = Vec::new();
     if has_rotated {
-        let what = "Volumes still open with the old versions of their keys. On each machine, change that".to_owned();
+        let what = "Volumes still open with the old versions of their keys. On each machine with a volume, change that"
+            .to_owned();
         steps.push(step(what, ["keymesh-agent volume rotate".to_owned()]));
     }
     if was_operator {

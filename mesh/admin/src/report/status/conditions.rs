@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::list::{LOCKED_OUT, NEWER_TENANTS, NOT_SERVING, REPORTED};
+use keymesh_advisor::conditions::list::{KEYS_WITHOUT_BACKUP, LOCKED_OUT, NEWER_TENANTS, NOT_SERVING, REPORTED};
 use keymesh_advisor::conditions::{
     Check, Condition, Finding, Hindrance, Releases, Severity, Stops, Subject, Surroundings, Survey, joined,
 };
+use keymesh_advisor::survival::Observations;
 use keymesh_wire::api::{ConditionStatus, HaltStatus, Status};
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{DocumentId, NodeId, RootId, TenantId};
@@ -94,7 +95,7 @@ pub fn reports(
             remedy: String::new(),
         }));
         let conditions = status.conditions.iter().flatten();
-        reports.extend(conditions.flat_map(|condition| found_by(node, condition, places, read, found)));
+        reports.extend(conditions.flat_map(|condition| found_by((node, nodes), condition, places, read, found)));
     }
     reports.sort_by_cached_key(|report| (report.order(), report.subject.clone(), report.what.clone()));
     reports.dedup();
@@ -114,7 +115,7 @@ fn events(status: &Status) -> impl Iterator<Item = &String> {
 /// Returns what a node found, unless this command has found it itself, with more details. A node that is cut off releases no
 /// keys although this command sees no reason, so that counts for all tenants.
 fn found_by(
-    node: &NodeReport,
+    (node, nodes): (&NodeReport, &[NodeReport]),
     condition: &ConditionStatus,
     places: &Places,
     read: &BTreeSet<TenantId>,
@@ -147,7 +148,38 @@ fn found_by(
             .any(|one| one.condition.code == condition.code && one.subject.tenant().as_ref() == Some(*tenant));
         !read.contains(tenant) || (known.is_some_and(depends_on_node) && !is_known)
     };
-    condition.tenants.iter().filter(is_new).map(of_tenant).collect()
+    // A node knows only its own backup.
+    let is_true = |tenant: &&TenantId| condition.code != KEYS_WITHOUT_BACKUP || !is_backed_up(nodes, **tenant);
+    condition.tenants.iter().filter(is_new).filter(is_true).map(of_tenant).collect()
+}
+
+/// Returns true if a node gets all statements of a tenant, and has a current backup.
+fn is_backed_up(nodes: &[NodeReport], tenant: TenantId) -> bool {
+    let writers = nodes.iter().filter(|node| node.continuous_backups.iter().any(|backup| backup.is_current()));
+    writers.filter_map(NodeReport::status).any(|status| keeps_up(status, nodes, tenant))
+}
+
+/// Returns true if a node has a tenant, and reaches all nodes that have more of its statements.
+fn keeps_up(status: &Status, nodes: &[NodeReport], tenant: TenantId) -> bool {
+    let statements =
+        |of: &Status| of.documents.iter().find(|held| held.document == tenant.into()).map(|held| held.statements);
+    let (own, reached) = (statements(status), reached_by(status));
+    let mut others = nodes.iter().filter_map(NodeReport::status);
+    own.is_some() && others.all(|other| reached.contains(&other.node) || statements(other) <= own)
+}
+
+/// Returns the nodes' backups, and the nodes that did not answer.
+pub(crate) fn observations(nodes: &[NodeReport]) -> Observations {
+    let mut seen = Observations::default();
+    for node in nodes {
+        match &node.answer {
+            NodeAnswer::Status { status, .. } => _ = seen.backups.insert(status.node, node.continuous_backups.clone()),
+            NodeAnswer::Error { node, .. } => seen.doubtful.extend(node),
+            NodeAnswer::Inside { .. } => {}
+        }
+    }
+    seen.doubtful.retain(|node| !seen.backups.contains_key(node));
+    seen
 }
 
 /// Returns what the nodes' reports say about the nodes.
@@ -196,6 +228,9 @@ pub fn in_tenant(around: &Surroundings, nodes: &[NodeReport], tenant: TenantId) 
             // A node that waits for disk space may not report its documents.
             None => (!status.documents.is_empty()).then_some(Hindrance::WithoutData),
         };
+        if !keeps_up(status, nodes, tenant) {
+            around.backed_up.remove(&status.node);
+        }
         if let Some(hindrance) = hindrance {
             around.hindered.entry(status.node).or_insert(hindrance);
         }
@@ -260,6 +295,10 @@ pub fn releases(
     read: &BTreeSet<TenantId>,
     found: &[Finding],
 ) -> Vec<(String, Releases)> {
+    // Nodes need some seconds to notice that a peer has failed.
+    let reached: BTreeSet<NodeId> = nodes.iter().filter_map(NodeReport::status).flat_map(reached_by).collect();
+    let silent = observations(nodes).doubtful;
+    let may_lack_quorum = !silent.is_disjoint(&reached) && 2 * silent.len() >= nodes.len();
     let of_tenant = |(tenant, name): (&TenantId, &String)| {
         let leases = nodes.iter().filter_map(NodeReport::status).flat_map(|status| &status.leases);
         let leases: Option<Millis> = leases.filter(|lease| lease.tenant == *tenant).map(|lease| lease.remaining).max();
@@ -273,7 +312,7 @@ pub fn releases(
         });
         // Nodes count all custodians that are connected. Without the tenant, it is unknown whether enough of them serve.
         let hindered = holders.clone().filter(|status| has_condition(status, NOT_SERVING)).count();
-        let is_doubtful = !read.contains(tenant) && 2 * hindered > holders.clone().count();
+        let is_doubtful = !read.contains(tenant) && (may_lack_quorum || 2 * hindered > holders.clone().count());
         let own = if is_doubtful { own.max(Releases::Unknown) } else { own };
         let best = holders.map(|status| seen_by(status, tenant, read.contains(tenant), leases)).min();
         (name.clone(), own.max(best.unwrap_or(Releases::Unknown)))
@@ -445,5 +484,30 @@ mod tests {
         let codes: Vec<&str> = reports.iter().map(|report| report.code.as_str()).collect();
         assert_eq!(codes, ["too-few-custodians", "unchecked", "reported-problems", "former-nodes"]);
         assert_eq!(compare(&nodes)[0].document, DocumentId::from(ACME));
+    }
+
+    #[test]
+    fn a_node_that_has_not_noticed_the_loss_of_its_peers_proves_nothing() {
+        let mut nodes = [reporting(1, "old-backup", vec![ACME]), silent(2), silent(3)];
+        if let NodeAnswer::Status { status, .. } = &mut nodes[0].answer {
+            status.peers = vec![peer(2, true), peer(3, true)];
+        }
+        assert_eq!(releases(&nodes, &places(), &BTreeSet::new(), &[])[0].1, Releases::Unknown);
+    }
+
+    #[test]
+    fn the_backup_of_another_node_counts_unless_that_node_is_cut_off_and_behind() {
+        for is_connected in [true, false] {
+            let mut nodes =
+                [reporting(1, KEYS_WITHOUT_BACKUP, vec![ACME]), answering(2, "bb", vec![peer(1, is_connected)])];
+            nodes[1].continuous_backups = vec![conditions::BackupProgress::new(Some(WallTime(1)), Millis(0), false)];
+            if let NodeAnswer::Status { status, .. } = &mut nodes[0].answer {
+                status.documents[0].statements += 1;
+            }
+            let of_operator = reports(&nodes, &places(), &BTreeSet::new(), &[]);
+            assert_eq!(of_operator.iter().all(|one| one.code != KEYS_WITHOUT_BACKUP), is_connected);
+            let of_admin = in_tenant(&surroundings(&nodes, BTreeMap::new(), WallTime(1)), &nodes, ACME);
+            assert_eq!(of_admin.backed_up.len(), usize::from(is_connected));
+        }
     }
 }

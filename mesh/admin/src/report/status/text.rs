@@ -86,13 +86,18 @@ impl MeshStatus {
         shorten_ids(&named)
     }
 
-    /// Describes what needs attention, the most urgent first, after a label.
+    /// Describes what needs attention, the most urgent first, after a label. Equal notes share a line.
     fn attention(&self) -> Vec<String> {
-        let line = |one: &ConditionReport| {
-            let label = if one.severity == Severity::Info.name() { "NOTE" } else { "WARNING" };
-            format!("{label}: {}", self.readable(&printable(&one.line())))
+        let line = |equal: &[ConditionReport]| {
+            let subjects: Vec<String> = equal.iter().map(|one| one.subject.clone()).collect();
+            let all = ConditionReport { subject: subjects.join(", "), ..equal[0].clone() };
+            let label = if is_note(&all) { "NOTE" } else { "WARNING" };
+            format!("{label}: {}", self.readable(&printable(&all.line())))
         };
-        self.conditions.iter().map(line).collect()
+        self.conditions
+            .chunk_by(|one, next| is_note(one) && one.what == next.what && one.remedy == next.remedy)
+            .map(line)
+            .collect()
     }
 
     fn summary(&self, view: &View) -> String {
@@ -100,7 +105,10 @@ impl MeshStatus {
         let (all, answered) = (self.nodes.len() - inside, self.nodes.iter().filter(|node| node.reachable).count());
         let name = self.name.clone().unwrap_or_else(|| view.ids([self.mesh]).show(&self.mesh));
         let attention = self.attention();
-        let warnings = if attention.is_empty() { "no warnings".to_owned() } else { count(attention.len(), "warning") };
+        let warnings = match self.conditions.iter().filter(|one| !is_note(one)).count() {
+            0 => "no warnings".to_owned(),
+            warnings => count(warnings, "warning"),
+        };
         let inside = if inside > 0 { format!(", and {inside} are connected to them") } else { String::new() };
         let mut parts = vec![format!(
             "{}\nmesh {name}: {warnings}; {answered} of {} answered{inside}",
@@ -201,6 +209,10 @@ impl Render for DigestReport {
     fn is_bad(&self) -> bool {
         self.check && (!self.equal || !self.unreachable.is_empty())
     }
+}
+
+fn is_note(condition: &ConditionReport) -> bool {
+    condition.severity == Severity::Info.name()
 }
 
 fn verdict(document: &DocumentReport) -> String {
@@ -376,5 +388,17 @@ mod tests {
         let nodes = healthy(2);
         let documents = status::compare(&nodes);
         assert_matches("digest", &DigestReport { equal: true, unreachable: words(&["n3"]), documents, check: false });
+    }
+
+    #[test]
+    fn equal_notes_share_a_line_and_are_no_warnings() {
+        let note = |node: &str| {
+            let [code, severity, subject, what, remedy] =
+                ["unprotected-key", "info", node, "plain key", ""].map(str::to_owned);
+            ConditionReport { code, severity, subject, what, remedy }
+        };
+        let status = MeshStatus { conditions: ["n1", "n2"].map(note).into(), ..mesh(healthy(2), Vec::new()) };
+        assert_eq!(status.attention(), ["NOTE: n1, n2: plain key"]);
+        assert!(status.summary(&View { width: Some(100), detail: Detail::Summary }).contains("no warnings"));
     }
 }

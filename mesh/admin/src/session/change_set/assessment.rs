@@ -1,15 +1,19 @@
 //! Gives the author of a decision the warnings that its approvers will see.
 
 use std::mem::discriminant;
+use std::sync::Arc;
 
 use keymesh_advisor::assessment::Case;
 use keymesh_advisor::effects::Warning;
+use keymesh_advisor::survival::Basis;
+use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
 use keymesh_wire::kinds::EndorsementRule;
 
 use super::{BaseState, ChangeSet};
 use crate::session::author::with_former;
 use crate::session::env::Env;
+use crate::session::lost_redundancy;
 use crate::text::format::{count, printable};
 use crate::text::names::Names;
 use crate::warning::WarningKind;
@@ -38,6 +42,25 @@ impl<G: BaseState> ChangeSet<G> {
             None => Case::in_part(self.held.tenant(), decision),
         };
         case.assess(env.now()).all_warnings()
+    }
+
+    /// Keeps the state for [`Self::warn_of_lost_redundancy`], because a statement can take effect here as soon as it is signed.
+    pub(super) fn keep_state_before(&mut self, body: &Body) {
+        let decision =
+            if let Body::Endorse(id) = body { self.held.find(id).and_then(|one| one.body()) } else { Some(body) };
+        if self.is_journaled && self.state_before.is_none() && decision.and_then(Basis::of).is_some() {
+            self.state_before = Some(match self.held.whole_document() {
+                Some(document) => document.state().clone(),
+                None => Arc::new(DocumentState::Tenant(self.held.tenant().assume_loaded().clone())),
+            });
+        }
+    }
+
+    /// Warns if the mesh survives fewer losses after all decisions of the set.
+    pub(crate) fn warn_of_lost_redundancy(&self, env: &Env) {
+        if let Some(before) = &self.state_before {
+            lost_redundancy::warn(env, before, &Vec::from_iter(self.unsent().filter_map(|one| one.body())));
+        }
     }
 
     /// Passes warnings to the user and to scripts.

@@ -4,6 +4,7 @@ mod attention;
 mod backups;
 mod chart;
 mod drawing;
+mod losses;
 #[cfg(test)]
 mod tests;
 mod verdict;
@@ -121,6 +122,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
             div {
                 (decisions(&overview, &waiting, &proposals))
                 (needs_attention(&overview, &items, has_details))
+                (losses::card(&overview, node))
                 @if let Ok(changes) = &changes { (what_changed(&overview, changes)) }
             }
             div {

@@ -1,0 +1,54 @@
+//! Warns of decisions after which the mesh survives fewer losses. The warnings ask nothing, so they delay no revocation.
+
+use keymesh_advisor::conditions::Surroundings;
+use keymesh_advisor::survival::{Basis, Loss, Observations, Reserves, Row, Survives};
+use keymesh_mesh::state::DocumentState;
+use keymesh_wire::body::Body;
+
+use super::connect::{self, NodeSelection};
+use super::env::Env;
+use super::node_reports::query_nodes;
+use crate::report::status::conditions::{observations, surroundings};
+use crate::text::format::printable;
+use crate::warning::WarningKind;
+
+/// Warns of the rows of `keymesh status` that these decisions would lose in a document.
+pub(crate) fn warn(env: &Env, before: &DocumentState, decisions: &[&Body]) {
+    let Some(basis) = decisions.iter().filter_map(|decision| Basis::of(decision)).max() else { return };
+    let (around, seen) = match (basis == Basis::Nodes).then(|| query_nodes(env)) {
+        Some(Ok((_, nodes))) => (surroundings(&nodes, Default::default(), env.now()), observations(&nodes)),
+        Some(Err(_)) | None => {
+            (Surroundings { up: before.serving_nodes(), ..Surroundings::default() }, Observations::default())
+        }
+    };
+    let mut lost = Reserves::of(before, &around).lost_by(decisions, &seen);
+    // A node that leaves the mesh also leaves its tenants.
+    let removals: Vec<&Body> = decisions.iter().copied().filter(|body| matches!(body, Body::RemoveNode(_))).collect();
+    for name in env.context.tenants.keys().filter(|_| !removals.is_empty()) {
+        if let Ok(read) = connect::tenant_document(env, Some(name), NodeSelection::First) {
+            lost.extend(Reserves::of_tenant(read.held.tenant(), &around).lost_by(&removals, &seen));
+        }
+    }
+    // Each node has a provider, so the same result for both needs only one warning.
+    lost.dedup_by(|next, one| {
+        (one.loss, next.loss) == (Loss::Node, Loss::Provider)
+            && one.survives == next.survives
+            && one.subject == next.subject
+    });
+    let add_admin = match before {
+        DocumentState::Mesh(_) => "; add one: keymesh invite NAME --role operator".to_owned(),
+        DocumentState::Tenant(tenant) => format!("; add one: keymesh invite NAME --tenant {}", tenant.name),
+    };
+    let admits = decisions.iter().any(|body| matches!(body, Body::AdmitNode(_)));
+    for Row { loss, survives, subject, reason, .. } in lost {
+        let (kind, advice) = match (loss, survives) {
+            (Loss::Operator | Loss::Admin, Survives::No) => (WarningKind::Lockout, add_admin.as_str()),
+            _ if admits => {
+                (WarningKind::LostRedundancy, "; if you are replacing a node, check `keymesh status` afterwards")
+            }
+            _ => (WarningKind::LostRedundancy, ""),
+        };
+        let (subject, noun) = (subject.unwrap_or_default(), loss.noun());
+        env.warn(kind, printable(&format!("after this change, {subject} cannot spare one {noun}: {reason}{advice}")));
+    }
+}

@@ -1,0 +1,188 @@
+//! The losses that a mesh survives: of one operator, admin, holder, node, provider, destination or recipient.
+//!
+//! [`Reserves::rows`] answers this for one document. `keymesh status` and the console show the [`table`] of several documents, and
+//! commands warn of the rows that their decisions would [lose](Reserves::lost_by).
+
+mod backups;
+mod nodes;
+mod reserves;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::NodeId;
+use keymesh_wire::printable::count;
+use keymesh_wire::quorum::majority;
+use serde::{Deserialize, Serialize};
+
+pub use self::reserves::{Basis, Reserves};
+use crate::conditions::BackupProgress;
+
+/// The limits of every table, as a sentence.
+pub const CANNOT_KNOW: &str = "the mesh cannot know whether each key still exists and is kept apart from the others, or whether \
+                               providers and destinations fail independently";
+
+/// The kind of person or part that is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Loss {
+    Operator,
+    Admin,
+    Holder,
+    Node,
+    Provider,
+    Destination,
+    Recipient,
+}
+
+impl Loss {
+    const ALL: [Self; 7] =
+        [Self::Operator, Self::Admin, Self::Holder, Self::Node, Self::Provider, Self::Destination, Self::Recipient];
+
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+            Self::Holder => "recovery holder",
+            Self::Node => "node",
+            Self::Provider => "provider",
+            Self::Destination => "backup destination",
+            Self::Recipient => "backup recipient",
+        }
+    }
+}
+
+/// The result of a loss. Later variants are worse.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Survives {
+    Yes,
+    Unknown,
+    /// Machines still get their keys, but changes or new disks wait.
+    Partly,
+    No,
+}
+
+impl Survives {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Yes => "yes",
+            Self::Unknown => "unknown",
+            Self::Partly => "partly",
+            Self::No => "no",
+        }
+    }
+
+    /// Returns true if the loss is known to stop something.
+    pub fn is_weak(self) -> bool {
+        self >= Self::Partly
+    }
+}
+
+/// The result of the worst loss of one kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Row {
+    pub loss: Loss,
+    pub survives: Survives,
+    /// The mesh or tenant that the reason is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+    pub reason: String,
+}
+
+impl Row {
+    /// Returns the reason, after the subject if the row has a weakness.
+    pub fn explanation(&self) -> String {
+        match self.subject.as_ref().filter(|_| self.survives != Survives::Yes) {
+            Some(subject) => format!("{subject}: {}", self.reason),
+            None => self.reason.clone(),
+        }
+    }
+}
+
+/// The facts about nodes that no document has.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Observations {
+    /// The continuous backups of the nodes that were asked and answered.
+    pub backups: BTreeMap<NodeId, Vec<BackupProgress>>,
+    /// Nodes that were asked and did not answer. Their peers need some seconds to notice a failure.
+    pub doubtful: BTreeSet<NodeId>,
+}
+
+/// A result with its reason.
+type Verdict = (Survives, String);
+
+impl Reserves {
+    /// Returns the rows that apply to this document.
+    pub fn rows(&self, seen: &Observations) -> Vec<Row> {
+        let row = |loss| {
+            let (survives, reason) = match loss {
+                Loss::Operator | Loss::Admin => (loss == self.role).then(|| self.without_signer()),
+                Loss::Holder => self.without_holder(),
+                Loss::Node => self.without_node(seen),
+                Loss::Provider => self.without_provider(seen),
+                Loss::Destination => Some(self.without_destination(seen)),
+                Loss::Recipient => Some(self.without_recipient(seen)),
+            }?;
+            Some(Row { loss, survives, subject: Some(self.subject.clone()), reason })
+        };
+        Loss::ALL.into_iter().filter_map(row).collect()
+    }
+
+    /// Returns the rows that are worse once all these decisions are in effect.
+    pub fn lost_by(mut self, decisions: &[&Body], seen: &Observations) -> Vec<Row> {
+        // The author of a revocation suspends the person at once. Its approvers need the same warning.
+        for decision in decisions {
+            if let Body::RemoveAdmin(who) = decision {
+                self.suspended.remove(who);
+            }
+        }
+        let before = self.rows(seen);
+        decisions.iter().for_each(|decision| self.apply(decision));
+        let was_better = |new: &Row| before.iter().any(|old| old.loss == new.loss && old.survives < new.survives);
+        self.rows(seen).into_iter().filter(|new| new.survives.is_weak() && was_better(new)).collect()
+    }
+
+    fn without_signer(&self) -> Verdict {
+        let (all, active) = (self.signers.len(), self.signers.difference(&self.suspended).count());
+        let (to_replace, to_change) = (majority(all), usize::from(self.endorsements).min(all));
+        let can_sign = format!("{} can sign", count(active, self.role.noun()));
+        if active > to_replace && active <= to_change {
+            return (Survives::Partly, format!("{can_sign}, and changes need {to_change} until a lost one is removed"));
+        }
+        let survives = if active > to_replace { Survives::Yes } else { Survives::No };
+        (survives, format!("{can_sign}, and replacing one needs {to_replace}"))
+    }
+
+    fn without_holder(&self) -> Option<Verdict> {
+        let verdicts = self.roots.iter().map(|root| match root.holders {
+            None => (Survives::No, "no holders can recover a root yet".to_owned()),
+            Some((all, needed)) => {
+                let survives = if all > needed { Survives::Yes } else { Survives::No };
+                (survives, format!("a recovery needs {needed} of {}", count(all, "holder")))
+            }
+        });
+        verdicts.max()
+    }
+}
+
+/// Returns the worst row for each loss. Among equal ones, the last counts, so pass the mesh's rows first.
+pub fn table(rows: &[Row]) -> Vec<Row> {
+    let has = |loss| rows.iter().any(|row| row.loss == loss);
+    let worst = |loss| {
+        let gap = match loss {
+            Loss::Operator => (!has(loss)).then_some("the mesh's document was not read"),
+            _ if !has(Loss::Admin) => Some("no tenant was read"),
+            Loss::Holder | Loss::Node | Loss::Provider => (!has(Loss::Holder)).then_some("there is no root key yet"),
+            Loss::Admin | Loss::Destination | Loss::Recipient => None,
+        };
+        let gap = gap.map(|gap| Row { loss, survives: Survives::Unknown, subject: None, reason: gap.to_owned() });
+        rows.iter().filter(|row| row.loss == loss).cloned().chain(gap).max_by_key(|row| row.survives)
+    };
+    Loss::ALL.into_iter().filter_map(worst).collect()
+}

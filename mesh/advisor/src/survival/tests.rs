@@ -1,0 +1,133 @@
+use keymesh_documents::{NODES, blob, who};
+use keymesh_wire::body::{CommitteeSpec, EpochRef, Holder, HolderSet, Person, Reshare};
+use keymesh_wire::time::Millis;
+use serde_json::json;
+
+use super::Survives::{No, Partly, Unknown, Yes};
+use super::*;
+use crate::conditions::Surroundings;
+use crate::test_tenant::{NOW, TestTenant, folded};
+
+/// Returns a tenant with three admins and the planner's default layout, while these nodes answer.
+fn tenant(up: &[&str]) -> Reserves {
+    let around = Surroundings { up: up.iter().map(|name| who(name)).collect(), ..Surroundings::default() };
+    let mut tenant = Reserves::of(folded(&TestTenant::new().tenant).state(), &around);
+    tenant.apply(&Body::AddAdmin(Person { principal: who("cleo"), name: "cleo".into() }));
+    for (node, provider) in NODES.into_iter().zip(["aws", "gcp", "azure", "aws", "gcp"]) {
+        let member = tenant.nodes.get_mut(&who(node)).expect("a placed node");
+        (member.provider, member.is_lessee) = (provider.to_owned(), true);
+    }
+    tenant
+}
+
+fn row(reserves: &Reserves, loss: Loss, seen: &Observations) -> Row {
+    reserves.rows(seen).into_iter().find(|row| row.loss == loss).expect("a row")
+}
+
+fn lost(reserves: &Reserves, decisions: &[Body], seen: &Observations) -> Vec<(Loss, Survives)> {
+    assert!(decisions.iter().all(|decision| Basis::of(decision).is_some()), "commands would not check it");
+    reserves.clone().lost_by(&Vec::from_iter(decisions), seen).iter().map(|row| (row.loss, row.survives)).collect()
+}
+
+/// Returns the backups of nodes with these numbers of destinations.
+fn backing_up(destinations: &[usize], recipients: &[&str]) -> Observations {
+    let mut backup = BackupProgress::new(Some(NOW), Millis(0), false);
+    backup.recipients = Some(recipients.iter().map(|name| blob(name)).collect());
+    let backups = NODES.iter().zip(destinations).map(|(node, number)| (who(node), vec![backup.clone(); *number]));
+    Observations { backups: backups.collect(), ..Observations::default() }
+}
+
+#[test]
+fn authors_and_approvers_learn_that_no_admin_can_be_spared() {
+    let (mut tenant, seen) = (tenant(&NODES), Observations::default());
+    let revocation = [Body::RemoveAdmin(who("cleo")), Body::SuspendAdmin(who("cleo"))];
+    assert_eq!(lost(&tenant, &[Body::SetEndorsements(2)], &seen), []);
+    assert_eq!(lost(&tenant, &[Body::SetEndorsements(3)], &seen), [(Loss::Admin, Partly)]);
+    assert_eq!(lost(&tenant, &revocation[1..], &seen), [(Loss::Admin, No)]);
+    tenant.apply(&revocation[1]);
+    assert_eq!(lost(&tenant, &revocation[..1], &seen), [(Loss::Admin, No)]);
+    tenant.signers.insert(who("dora"));
+    assert_eq!(lost(&tenant, &revocation, &seen), [], "three remain");
+}
+
+#[test]
+fn five_nodes_stop_changes_without_a_large_provider() {
+    let seen = Observations::default();
+    let provider = row(&tenant(&NODES), Loss::Provider, &seen);
+    assert_eq!((provider.survives, &*provider.reason), (Partly, "changes stop without aws or gcp"));
+    assert_eq!([5, 4, 3, 0].map(|up| row(&tenant(&NODES[..up]), Loss::Node, &seen).survives), [Yes, Partly, No, No]);
+}
+
+#[test]
+fn the_only_lessee_or_token_cannot_be_spared() {
+    let (mut one_lessee, mut one_token) = (tenant(&NODES), tenant(&NODES));
+    one_lessee.nodes.values_mut().skip(1).for_each(|member| member.is_lessee = false);
+    one_token.roots[0].terms.push([who("n1")].into());
+    assert_eq!(
+        [one_lessee, one_token].map(|tenant| row(&tenant, Loss::Node, &Observations::default()).survives),
+        [No, No]
+    );
+}
+
+#[test]
+fn nothing_is_promised_that_depends_on_doubtful_nodes() {
+    let doubting = |number| Observations {
+        doubtful: NODES.into_iter().take(number).map(who).collect(),
+        ..Observations::default()
+    };
+    let tenant = tenant(&NODES);
+    assert_eq!(row(&tenant, Loss::Node, &doubting(1)).survives, Unknown);
+    assert_eq!([2, 3].map(|number| tenant.are_releases_in_doubt(&doubting(number))), [false, true]);
+}
+
+#[test]
+fn fewer_custodians_and_holders_lose_rows() {
+    let (mut tenant, seen) = (tenant(&NODES), Observations::default());
+    let root = tenant.roots[0].id.expect("a root");
+    let reshare = |members| {
+        let spec =
+            CommitteeSpec { members: NODES.into_iter().take(members).map(who).collect(), threshold: 2, faults: 0 };
+        [Body::ReshareRoot(Reshare { sharing: EpochRef { root, committee: 0, epoch: 1 }, spec, recovery: None })]
+    };
+    assert_eq!(lost(&tenant, &reshare(3), &seen), []);
+    assert_eq!(lost(&tenant, &reshare(2), &seen), [(Loss::Node, No), (Loss::Provider, No)]);
+    assert_eq!(lost(&tenant, &[Body::RemoveNode(who("n3"))], &seen), [(Loss::Node, Partly), (Loss::Provider, No)]);
+
+    let holder = Holder { name: "dan".into(), sealing: [0; 32], key: Vec::new(), hybrid: None, card: None };
+    let holders = |number| Body::NameHolders(HolderSet { root, threshold: 2, holders: vec![holder.clone(); number] });
+    assert_eq!(lost(&tenant, &[holders(2)], &seen), [], "it never had this row");
+    tenant.apply(&holders(3));
+    assert_eq!(lost(&tenant, &[holders(2)], &seen), [(Loss::Holder, No)]);
+}
+
+#[test]
+fn only_current_backups_count_and_unknown_ones_are_not_denied() {
+    let tenant = tenant(&NODES);
+    let rows = |seen: &Observations| [Loss::Destination, Loss::Recipient].map(|loss| row(&tenant, loss, seen).survives);
+    assert_eq!(rows(&backing_up(&[0; 5], &[])), [No, No]);
+    assert_eq!(rows(&backing_up(&[1; 5], &["safe"])), [Unknown, No]);
+    assert_eq!(rows(&backing_up(&[1], &["safe"])), [Unknown, Unknown]);
+    let mut seen = backing_up(&[2, 0, 0, 0, 0], &["safe", "fay"]);
+    assert_eq!(rows(&seen), [Yes, Yes]);
+    seen.backups.get_mut(&who("n1")).expect("a writer")[0].is_failing = true;
+    assert_eq!(rows(&seen), [No, Yes]);
+}
+
+#[test]
+fn a_required_backup_makes_new_disks_depend_on_its_writers() {
+    let required = serde_json::from_value(json!({"committee": 0, "name": "safe", "recipient": blob("safe")}));
+    let (mut tenant, require) = (tenant(&NODES), [Body::RequireBackup(required.expect("a requirement"))]);
+    assert_eq!(lost(&tenant, &require, &backing_up(&[2; 5], &["safe"])), []);
+    let few = backing_up(&[2, 2, 1, 0, 0], &["safe"]);
+    assert_eq!(lost(&tenant, &require, &few), [(Loss::Node, Partly), (Loss::Destination, Partly)]);
+    tenant.apply(&require[0]);
+    assert_eq!([few, backing_up(&[2; 5], &["other"])].map(|seen| tenant.do_new_disks_wait(&seen)), [false, true]);
+}
+
+#[test]
+fn the_table_has_the_worst_row_of_each_kind() {
+    let results = |rows: &[Row]| Vec::from_iter(table(rows).iter().map(|row| row.survives));
+    assert_eq!(results(&[]), [Unknown; 7]);
+    let rows = [4, 5].map(|up| tenant(&NODES[..up]).rows(&backing_up(&[2; 5], &["safe"]))).concat();
+    assert_eq!(results(&rows), [Unknown, Yes, No, Partly, No, Yes, No]);
+}

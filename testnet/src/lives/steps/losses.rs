@@ -1,0 +1,109 @@
+//! Causes the losses in the table of `keymesh status`, and compares the results with its rows.
+
+use super::production::DESTINATIONS;
+use super::{Step, disaster, roots};
+use crate::lives::fault::{Check, Fault};
+use crate::lives::life::{Life, text};
+use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, Model};
+
+pub const STEPS: &[Step] = &[
+    Step { name: "miss-person", weight: |model| model.weight(is_settled(model), 2), run: miss_person },
+    Step { name: "miss-nodes", weight: |model| model.weight(is_settled(model), 2), run: miss_nodes },
+    Step {
+        name: "miss-holder",
+        weight: |model| model.weight(is_settled(model), 1),
+        run: |life| match life.model.root().holders {
+            // Only two of the three holders answer a drill.
+            Some(_) => expect(life, "holder", "yes").and_then(|()| roots::drill(life)),
+            None => expect(life, "holder", "no"),
+        },
+    },
+    Step {
+        name: "miss-backups",
+        weight: |model| model.weight(is_settled(model) && model.is_production, 2),
+        run: miss_backups,
+    },
+];
+
+/// Returns true if the table is about one committee, and no procedure is in progress.
+fn is_settled(model: &Model) -> bool {
+    model.unfinished() == 0 && model.roots.len() == 1 && model.can_change_nodes()
+}
+
+fn row(life: &Life, loss: &str) -> Result<String, Fault> {
+    let status = life.look("status")?;
+    Ok(status
+        .list("/losses/rows")?
+        .iter()
+        .filter(|row| row["loss"] == loss)
+        .map(|row| text(&row["survives"]))
+        .collect())
+}
+
+fn expect(life: &Life, loss: &str, truth: &str) -> Result<(), Fault> {
+    life.soon(|| {
+        let shown = row(life, loss)?;
+        Check::Status.require(shown == truth, format!("the row `{loss}` says `{shown}` instead of `{truth}`"))
+    })
+}
+
+/// Suspends a founder. The others can undo that, but only if all of them sign.
+fn miss_person(life: &mut Life) -> Result<(), Fault> {
+    // Ann reads the status.
+    let lost = life.dice.pick(FOUNDERS.into_iter().filter(|name| *name != "ann"));
+    for (loss, option, signers) in
+        [("operator", "--mesh", FOUNDERS.map(str::to_owned).to_vec()), ("admin", "", life.model.admins())]
+    {
+        expect(life, loss, "yes")?;
+        let said = life.must("ann", &format!("admin suspend {lost} {option}"))?.value["command_warnings"].to_string();
+        Check::Advice
+            .require(said.contains(&format!("spare one {loss}")), format!("the suspension lacks a warning: {said}"))?;
+        life.soon(|| {
+            let conditions = life.look("status")?.value["conditions"].to_string();
+            Check::Status.require(conditions.contains("lost-redundancy"), "it does not warn of a lost row")
+        })?;
+        for person in signers.iter().filter(|person| **person != lost) {
+            expect(life, loss, "no")?;
+            life.must(person, &format!("admin restore {lost} {option}"))?;
+        }
+        expect(life, loss, "yes")?;
+    }
+    Ok(())
+}
+
+/// Stops custodians until the table says that the next loss stops releases, and then one more. Each has its own provider.
+fn miss_nodes(life: &mut Life) -> Result<(), Fault> {
+    let mut stopped = Vec::new();
+    life.soon(|| Check::Status.require(row(life, "node")? != "no", "all nodes run, but none can be spared"))?;
+    for node in life.dice.shuffle(&life.model.root().custodians) {
+        let promised = life.soon(|| {
+            let (node, provider) = (row(life, "node")?, row(life, "provider")?);
+            let is_known = node == provider && node != "unknown";
+            Check::Status.require(is_known, format!("the rows say `{node}` and `{provider}`")).map(|()| node)
+        })?;
+        life.say(format!("the table says `{promised}`, and {node} stops"));
+        stopped.push(life.net.at(&node));
+        life.net.kill(&life.indexes(&[node]));
+        if promised == "no" {
+            Check::Status
+                .require(life.get(FIRST_MACHINE, FIRST_KEY, None).is_err(), "machines still get their keys")?;
+            break;
+        }
+        life.newest(FIRST_KEY)?;
+        if promised == "yes" {
+            miss_person(life)?;
+        }
+    }
+    Ok(life.net.start(&stopped).map(drop)?)
+}
+
+/// Merges the backups without one destination, and without the first recipient if there is another.
+fn miss_backups(life: &mut Life) -> Result<(), Fault> {
+    let cards: Vec<&str> =
+        life.net.node_options.iter().filter_map(|option| option.strip_prefix("--backup-to=")).collect();
+    expect(life, "destination", "yes")?;
+    expect(life, "recipient", if cards.len() > 1 { "yes" } else { "no" })?;
+    let (destination, key) = (life.dice.pick(DESTINATIONS), format!("{}-key", cards.last().expect("a recipient")));
+    life.say(format!("only {destination} and {key} are left"));
+    life.soon(|| disaster::merge_from(life, &destination, &key))
+}
