@@ -22,7 +22,7 @@ pub use self::reserves::{Basis, Reserves};
 use crate::conditions::BackupProgress;
 
 /// The limits of every table, as a sentence.
-pub const CANNOT_KNOW: &str = "the mesh cannot know whether each key still exists and is kept apart from the others, or whether \
+pub const CANNOT_KNOW: &str = "the mesh cannot know whether each key still exists and is stored separately, or whether \
                                providers and destinations fail independently";
 
 /// The kind of person or part that is lost.
@@ -108,9 +108,9 @@ impl Row {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Observations {
-    /// The continuous backups of the nodes that were asked and answered.
+    /// The continuous backups of the nodes that answered.
     pub backups: BTreeMap<NodeId, Vec<BackupProgress>>,
-    /// Nodes that were asked and did not answer. Their peers need some seconds to notice a failure.
+    /// Nodes that did not answer a query. Their peers need some seconds to notice a failure.
     pub doubtful: BTreeSet<NodeId>,
 }
 

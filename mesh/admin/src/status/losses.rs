@@ -47,7 +47,7 @@ impl Losses {
             ));
         }
         if let Some(weak) = weaknesses(self.rows.iter()) {
-            lines.push(format!("NOTE: the mesh cannot spare {weak}; losses.md says what to add"));
+            lines.push(format!("NOTE: the mesh cannot spare {weak}; see losses.md"));
         }
         lines.join("\n")
     }

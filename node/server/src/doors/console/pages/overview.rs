@@ -122,7 +122,6 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
             div {
                 (decisions(&overview, &waiting, &proposals))
                 (needs_attention(&overview, &items, has_details))
-                (losses::card(&overview, node))
                 @if let Ok(changes) = &changes { (what_changed(&overview, changes)) }
             }
             div {
@@ -136,6 +135,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
                 (recovery(&overview, &node.backup_progress()))
             }
         }
+        (losses::section(&overview, node))
     };
     let commands = ["status", "root status", "halt status"].map(|words| visit.command(words));
     let refusals =

@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::node::conditions::surroundings;
 
 /// Shows the table to visitors who see the whole tenant. The others see neither its admins nor its holders.
-pub(super) fn card(overview: &Overview<'_>, node: &Node) -> Markup {
+pub(super) fn section(overview: &Overview<'_>, node: &Node) -> Markup {
     if !overview.is_whole {
         return html! {};
     }
@@ -21,13 +21,11 @@ pub(super) fn card(overview: &Overview<'_>, node: &Node) -> Markup {
     let rows: Vec<Row> = mesh.iter().chain([&tenant]).flat_map(|reserves| reserves.rows(&seen)).collect();
     let cells: Vec<[Markup; 3]> = survival::table(&rows).iter().map(cells).collect();
     html! {
-        section #survival .card {
-            h2 { "Losses that the mesh survives" }
-            (table("losses", ["Loss of one", "Survived", "Reason"], &cells, ""))
-            p.meta {
-                (capitalised(CANNOT_KNOW)) ". "
-                (message("This node knows only its own backups; `keymesh status` asks all nodes."))
-            }
+        h2 { "Losses that the mesh survives" }
+        (table("losses", ["Loss of one", "Survived", "Reason"], &cells, ""))
+        p.meta {
+            (capitalised(CANNOT_KNOW)) ". "
+            (message("This node knows only its own backups; `keymesh status` asks all nodes."))
         }
     }
 }
@@ -38,5 +36,9 @@ fn cells(row: &Row) -> [Markup; 3] {
         Survives::Unknown => Tone::Quiet,
         Survives::Partly | Survives::No => Tone::Warn,
     };
-    [html! { (row.loss.noun()) }, badge(row.survives.name(), tone), name(&row.explanation())]
+    [
+        html! { (row.loss.noun()) },
+        badge(row.survives.name(), tone),
+        html! { span.reason { (name(&row.explanation())) } },
+    ]
 }
