@@ -39,7 +39,7 @@ impl Losses {
         for row in &self.rows {
             table.row([row.loss.noun().to_owned(), row.survives.name().to_owned(), row.explanation()]);
         }
-        let mut lines = vec![table.text(view, ""), self.cannot_know.to_owned()];
+        let mut lines = vec![table.text(view, ""), format!("NOTE: {}", self.cannot_know)];
         if self.unread_tenants > 0 {
             lines.push(format!(
                 "the table leaves out {} that this command could not read",
