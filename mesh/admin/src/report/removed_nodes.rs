@@ -71,7 +71,7 @@ pub(crate) fn has_left(mesh: &Document, node: &NodeReport) -> bool {
 
 /// Returns the only thing to report if all queried nodes [have left](has_left).
 pub(crate) fn only_removed(mesh: &Document, nodes: &[NodeReport]) -> Option<String> {
-    nodes.iter().all(|node| has_left(mesh, node)).then(|| {
+    (!nodes.is_empty() && nodes.iter().all(|node| has_left(mesh, node))).then(|| {
         let names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         format!(
             "removed from the mesh: {}; only the other nodes know its status, so leave out --node",

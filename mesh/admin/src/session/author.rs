@@ -60,7 +60,6 @@ mod tests {
     use super::*;
     use crate::error::ErrorKind;
     use crate::testing::document::{TestDocument, key_of, person};
-    use crate::text::names::Names;
 
     #[test]
     fn removed_people_are_found_by_name_and_id() {

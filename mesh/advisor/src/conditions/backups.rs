@@ -50,10 +50,6 @@ impl BackupProgress {
         self.reach.is_some() && !self.is_late()
     }
 
-    pub(crate) fn is_late(&self) -> bool {
-        self.is_failing || self.lag > MAX_LAG
-    }
-
     /// Returns true if the destination needs attention.
     pub fn is_late(&self) -> bool {
         self.is_failing || self.lag > MAX_LAG
