@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
-use keymesh_wire::ids::{NodeId, PrincipalId, StatementId, TenantId};
+use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, StatementId, TenantId};
 use keymesh_wire::quorum::majority;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -89,7 +89,7 @@ struct Run {
     /// The members that answer in this round, directly or through others.
     up: BTreeSet<NodeId>,
     /// The changes that this run has signed. It proposes none twice, so that it ends.
-    signed: Vec<Body>,
+    signed: Vec<(DocumentId, Body)>,
     /// The proposals of others that this run has endorsed.
     endorsed: BTreeSet<StatementId>,
     /// The tenants whose other nodes have all ciphertexts.
@@ -323,7 +323,7 @@ impl Run {
         let waits = match seated.first().filter(|_| bodies.is_empty()) {
             Some(seated) => {
                 match turn::of_signers(&mesh.mesh().admins, Role::Operator, &self.me, &seated.removed_by, needed) {
-                    None => self.begin(&[Body::Endorse(seated.removal)]),
+                    None => self.begin(&[(mesh.document.id(), Body::Endorse(seated.removal))]),
                     others => others,
                 }
             }
@@ -386,6 +386,8 @@ impl Run {
     /// them also endorses that of the other.
     fn take_turn(&mut self, held: &FetchedDocument, bodies: &[Body]) -> Option<StepState> {
         let proposals = &turn::proposals_of_others(&held.document, &self.me, bodies) - &self.endorsed;
+        // Tenants have equal placements.
+        let bodies = &Vec::from_iter(bodies.iter().map(|body| (held.document.id(), body.clone())));
         let is_signed = bodies.iter().all(|body| self.signed.contains(body));
         self.waiting.has_company |= !proposals.is_empty();
         let can_collide = proposals.is_empty() || is_signed;
@@ -399,7 +401,7 @@ impl Run {
     }
 
     /// Remembers that this run signs these changes. Returns their state if it has done so before.
-    fn begin(&mut self, bodies: &[Body]) -> Option<StepState> {
+    fn begin(&mut self, bodies: &[(DocumentId, Body)]) -> Option<StepState> {
         if bodies.iter().all(|body| self.signed.contains(body)) {
             return Some(turn::confirming());
         }

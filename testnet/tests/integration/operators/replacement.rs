@@ -22,11 +22,12 @@ fn replace(net: &Testnet, person: &str, flags: &[&str]) -> Option<Vec<Value>> {
 }
 
 #[test]
-fn a_running_and_a_dead_node_leave_two_tenants() {
+fn a_running_and_a_dead_node_leave_three_tenants() {
     let mut mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let zones = THREE_NODES.map(|place| place.zone);
     let bank = mesh.net.create_tenant("bank", &["ann", "bob"], &zones).expect("a tenant");
     mesh.net.create_root(&bank, &["n1", "n2", "n3"], 2).expect("a root");
+    mesh.net.cli_as("admin").json(["tenant", "create", "lab"]).expect("a second tenant of one admin");
     let new = SUCCESSORS.map(|place| mesh.net.join(place, "founder").expect("admitted"));
     let net = &mesh.net;
     net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
@@ -36,8 +37,13 @@ fn a_running_and_a_dead_node_leave_two_tenants() {
 
     let unfinished = |person: &str| replace(net, person, &[]).expect("not finished");
     let of = |steps: &[Value], document: &str| steps.iter().find(|step| step["document"] == document).cloned();
-    assert_eq!(unfinished("founder").len(), 2, "the operator may read neither tenant, and removes no node");
-    assert_eq!(of(&unfinished("admin"), "tenant acme"), None, "its only admin finishes in one run");
+    assert_eq!(unfinished("founder").len(), 3, "the operator may read no tenant, and removes no node");
+    let left = unfinished("admin");
+    assert_eq!(
+        ["tenant acme", "tenant lab"].map(|tenant| of(&left, tenant)),
+        [None, None],
+        "their only admin finishes in one run"
+    );
     for (person, other) in [("ann", "bob"), ("ann", "bob"), ("bob", "ann")] {
         let waits = of(&unfinished(person), "tenant bank").expect("a step");
         assert_eq!((&waits["state"], &waits["of"]), (&json!("signatures"), &json!([other])), "{waits}");

@@ -219,8 +219,8 @@ impl Run {
         }
         if !(bodies.is_empty() || tenant.keeps_known_node() || self.command.machines_ready) {
             let why = format!(
-                "its machines may know only nodes that leave. Give them and the gateways the nodes from `keymesh agent \
-                 config --tenant {} --out agent.toml`, with the same --key and --metadata as before. Then run \
+                "its machines may know only nodes that leave. Give them and the gateways agent.pins and the setting `nodes` from `keymesh agent \
+                 config --tenant {} --out agent.toml`. Then run \
                  `keymesh-agent boot install` where disks open at boot{}, and add --machines-ready",
                 shell_word(&state.name),
                 if state.fleets.is_empty() { "" } else { ", give fleets a new file from `keymesh fleet file`" }
@@ -376,7 +376,7 @@ impl Tenant<'_> {
         let usual = [
             format!("list the keys that these nodes could read: keymesh key rotate --due --dry-run --tenant {name}"),
             format!(
-                "give machines and gateways a new agent.toml and agent.pins: keymesh agent config --tenant {name} --out agent.toml"
+                "copy agent.pins and only the setting `nodes` to machines and gateways, from: keymesh agent config --tenant {name} --out agent.toml"
             ),
         ];
         exposed.chain(usual).collect()

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use keymesh_wire::body::Body;
+use keymesh_wire::ids::DocumentId;
 use keymesh_wire::time::Millis;
 
 use crate::report::handover::{Step, StepState};
@@ -31,7 +32,7 @@ pub(super) struct Waiting {
     /// True once a step has involved other persons.
     pub has_company: bool,
     /// The changes that this run leaves to others, and since when.
-    deferred: Vec<(Vec<Body>, Instant)>,
+    deferred: Vec<(Vec<(DocumentId, Body)>, Instant)>,
 }
 
 impl Waiting {
@@ -104,7 +105,7 @@ impl Waiting {
     }
 
     /// Returns true while the run with this rank leaves a change to the others. Otherwise, all would propose it at once.
-    pub fn lets_others_begin(&mut self, bodies: &[Body], rank: u32) -> bool {
+    pub fn lets_others_begin(&mut self, bodies: &[(DocumentId, Body)], rank: u32) -> bool {
         if self.leads || !self.has_company || !self.is_patient() {
             return false;
         }
