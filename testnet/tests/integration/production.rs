@@ -47,6 +47,8 @@ keymesh status --check=warnings
 [ "$(sed -n '/^LOSS OF ONE/,$p' status | grep -c '  yes  ')" = 7 ] || { cat status; exit 1; }
 keymesh person revoke cleo --dry-run 2>&1 | grep 'cannot spare one operator'
 keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
+keymesh backup merge bucket-2 --holder safe.holder-key --offline --alone --out alone.backup &> alone
+if grep 'no source is known' alone; then exit 1; fi
 keymesh node add > options; grep 'like aws-1, azure-1 and gcp-1' options; grep -e "--backup $PWD/bucket-2 --backup-to safe" options
 keymesh person new guest --out guest.key
 keymesh node add --as guest.key > options; if grep bucket options; then echo 'only operators may see them'; exit 1; fi

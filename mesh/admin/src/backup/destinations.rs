@@ -62,6 +62,10 @@ impl Destinations {
         }
     }
 
+    pub(super) fn has_lists(&self) -> bool {
+        !self.lists.is_empty()
+    }
+
     /// Describes each place that a member of the mesh has listed, and that was not read. A file has no lists, so without any
     /// list the result of the last merge still applies.
     pub(super) fn unread(&self, env: &Env, history: &History) -> Vec<String> {

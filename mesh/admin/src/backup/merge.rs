@@ -114,7 +114,10 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
     let bytes = backup.finish()?;
 
     let unread = union.destinations.unread(env, &history);
-    warnings.extend(unread.iter().cloned());
+    // The gaps of an earlier merge do not apply to destinations that this one reads directly.
+    if union.destinations.has_lists() || !merge.sources.iter().all(|source| matches!(source, Source::Segments(_))) {
+        warnings.extend(unread.iter().cloned());
+    }
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());
     failures.extend(incomplete(&history));
