@@ -35,6 +35,7 @@ use crate::machine::permits::{self, Permit, sharing_fleet};
 use crate::report::pending::PendingProposal;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
+pub use crate::session::lost_redundancy::warn_of_lost_redundancy;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Place;

@@ -9,6 +9,7 @@ mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use keymesh_advisor::conditions::list::{LOCKED_OUT, WAITING_DISKS};
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
@@ -50,6 +51,9 @@ use crate::text::names::scope_path;
 use crate::text::natural_order::natural_key;
 use crate::text::view::View;
 use crate::text::words::holder_name;
+
+/// The time after which every node has noticed that a peer failed.
+const FAILURE_DETECTION: Duration = Duration::from_secs(12);
 
 /// The state of the mesh and of the tenants that the user may read, and what waits for a decision there.
 #[derive(Debug, Serialize)]
@@ -113,6 +117,27 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
             .hint("for a new mesh, run `keymesh node join` on each node, and then `keymesh node add`")
             .hint("otherwise, name one with --node IP:PORT"));
     }
+    let (report, in_doubt) = examine(env, required, &BTreeSet::new())?;
+    if in_doubt.is_empty() {
+        return Ok(report);
+    }
+    // These nodes have just failed, or only this computer cannot reach them.
+    env.waiting("checking whether the nodes that do not answer still run");
+    let started = env.platform.instant();
+    while env.platform.since(started) < FAILURE_DETECTION
+        && !reports::silent_but_connected(&query_nodes(env)?.1).is_empty()
+    {
+        env.platform.sleep(Duration::from_secs(1));
+    }
+    Ok(examine(env, required, &in_doubt)?.0)
+}
+
+/// Returns the report, and the silent nodes that leave releases in doubt. For the nodes in `awaited`, it trusts their peers.
+fn examine(
+    env: &Env,
+    required: Option<Requirement>,
+    awaited: &BTreeSet<NodeId>,
+) -> Result<(StatusReport, BTreeSet<NodeId>), AdminError> {
     let (held, nodes) = query_nodes(env)?;
     let documents = status::compare(&nodes);
     let around = surroundings(env, held, &nodes);
@@ -147,7 +172,9 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
             .iter()
             .filter_map(|read| conditions::of_backups(&*read.state, &around, writers.get(&read.state.id().into())?)),
     );
-    let seen = reports::observations(&nodes);
+    let mut seen = reports::observations(&nodes);
+    let (is_half_silent, mut in_doubt) = (2 * seen.doubtful.len() >= nodes.len(), BTreeSet::new());
+    seen.doubtful = &reports::silent_but_connected(&nodes) - awaited;
     let of_mesh = held.map(|held| (held.document.id(), Reserves::of_mesh(held.mesh(), &around).rows(&seen)));
     let of_tenants = tenants.read.iter().map(|read| (read.state.id().into(), read.reserves.rows(&seen)));
     let rows: Vec<_> = of_mesh.into_iter().chain(of_tenants).collect();
@@ -156,7 +183,9 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let mut releases = reports::releases(&nodes, &places, &read, &found);
     for (tenant, (_, releases)) in places.tenants.keys().zip(&mut releases) {
-        if tenants.read.iter().any(|read| read.state.id() == *tenant && read.reserves.are_releases_in_doubt(&seen)) {
+        let read = tenants.read.iter().find(|read| read.state.id() == *tenant);
+        if !seen.doubtful.is_empty() && read.map_or(is_half_silent, |read| read.reserves.are_releases_in_doubt(&seen)) {
+            in_doubt.clone_from(&seen.doubtful);
             *releases = Releases::Unknown.max(*releases);
         }
     }
@@ -193,7 +222,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().chain(missing_rules).collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok(StatusReport { mesh: report, waiting, losses, next, has_failed, only_removed })
+    Ok((StatusReport { mesh: report, waiting, losses, next, has_failed, only_removed }, in_doubt))
 }
 
 /// Says whether machines get their keys, also for new disks.

@@ -142,10 +142,29 @@ impl Reserves {
                 self.suspended.remove(who);
             }
         }
-        let before = self.rows(seen);
+        let (before, earlier) = (self.rows(seen), self.clone());
         decisions.iter().for_each(|decision| self.apply(decision));
         let was_better = |new: &Row| before.iter().any(|old| old.loss == new.loss && old.survives < new.survives);
-        self.rows(seen).into_iter().filter(|new| new.survives.is_weak() && was_better(new)).collect()
+        // A row that was lost already gets worse if something stops at once.
+        let worse = |new: Row| {
+            let stop = match new.loss {
+                Loss::Node => self.outage_since(&earlier, seen).map(|(_, reason)| reason),
+                Loss::Operator | Loss::Admin => self.lack_of_signers().filter(|_| earlier.lack_of_signers().is_none()),
+                Loss::Holder | Loss::Provider | Loss::Destination | Loss::Recipient => None,
+            };
+            match stop {
+                Some(reason) => Some(Row { reason, ..new }),
+                None => (new.survives.is_weak() && was_better(&new)).then_some(new),
+            }
+        };
+        self.rows(seen).into_iter().filter_map(worse).collect()
+    }
+
+    fn lack_of_signers(&self) -> Option<String> {
+        let active = self.signers.difference(&self.suspended).count();
+        let needed = usize::from(self.endorsements).min(self.signers.len());
+        (active < needed)
+            .then(|| format!("changes stop AT ONCE, because they need {needed}, and only {active} can sign"))
     }
 
     fn without_signer(&self) -> Verdict {

@@ -165,7 +165,7 @@ fn the_log_and_the_status_follow_the_cause_and_the_credentials() {
     );
     site.expect("[ $(grep -c 'cannot write the backup' log) = 2 ]; echo 'se=2999-01-01&sig=a' > n1/azure.sas", 0, &[]);
     site.store.state().refusal = None;
-    site.until("keymesh status > status; ! grep 'backup destination' status");
+    site.until("keymesh status > status; ! grep 'backup destination 1' status");
 }
 
 #[test]

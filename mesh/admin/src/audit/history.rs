@@ -12,7 +12,6 @@ use crate::error::AdminError;
 use crate::report::audit::{AuditReport, ChainReport, CopiedLog, LogsReport, RecordReport};
 use crate::session::audit_log::copies::Copied;
 use crate::session::audit_log::{Gathered, Pages, gather, placed_doors};
-use crate::session::author::with_departed;
 use crate::session::clock;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
@@ -35,7 +34,7 @@ impl History {
     /// Reads the records that match the filter.
     pub fn read(env: &Env, part: &mut PartialTenant, filter: &Filter) -> Result<Self, AdminError> {
         let Resolved { query, instance } = filter.resolve(part, clock::best(env))?;
-        let names = with_departed(principal_names(env, part.tenant()), env);
+        let names = principal_names(env, part.tenant());
         let mut gathered = gather(env, &placed_doors(env, part.tenant(), part.doors()), &query)?;
         gathered.add_saved(env, part.tenant(), &query)?;
         gathered.expect_from(part.tenant(), &names);

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_entries::status::BackupSettings;
+use keymesh_advisor::conditions::BackupProgress;
+use keymesh_entries::status::{BackupSettings, NodeStatus};
 use keymesh_wire::api::Status;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::{DocumentId, NodeId};
@@ -64,23 +65,59 @@ pub fn options(env: &Env) -> BTreeMap<String, Vec<String>> {
     found
 }
 
-/// Warns if other nodes back up continuously, and a new one does not.
+/// Warns if other nodes back up continuously, and a new one does not, or lacks one of their destinations or recipients.
 pub(super) fn warn_of_missing(env: &Env, doors: &[Door], cards: &[NodeCard]) -> Result<(), AdminError> {
     let answers = connect::timed_statuses(env, doors, env.mesh()?).into_iter();
     let answers = answers.filter_map(|(door, answer)| Some((door, answer.ok()?.0)));
-    let (without, with): (Vec<_>, Vec<_>) = answers.partition(|(_, shown)| shown.continuous_backups.is_empty());
-    let Some((example, _)) = with.first() else { return Ok(()) };
-    remember_writers(env, with.iter().map(|(_, shown)| &shown.status));
-    for card in cards.iter().filter(|card| without.iter().any(|(_, shown)| shown.status.node == card.node)) {
+    let is_new = |shown: &NodeStatus| cards.iter().any(|card| card.node == shown.status.node);
+    let mut answers = Vec::from_iter(answers);
+    answers.sort_by_key(|(_, shown)| is_new(shown));
+    let writers = answers.iter().filter(|(_, shown)| !shown.continuous_backups.is_empty());
+    let Some((example, model)) = writers.clone().next() else { return Ok(()) };
+    remember_writers(env, writers.map(|(_, shown)| &shown.status));
+    for card in cards {
+        let own = answers.iter().find(|(_, shown)| shown.status.node == card.node);
+        let Some(lack) = own.and_then(|(_, own)| lack(&own.continuous_backups, &model.continuous_backups)) else {
+            continue;
+        };
         let (name, other) = (&card.name, &example.name);
         let used =
             options(env).into_iter().map(|(options, nodes)| format!(". Options of {}: {options}", list_words(&nodes)));
         let warning = format!(
-            "{name} writes no continuous backup, although {other} does; copy the section `[backup]` from the `node.toml` of \
+            "{name} {lack}, although {other} does; copy the section `[backup]` from the `node.toml` of \
              {other}, with the files that it names, and restart {name}{}",
             String::from_iter(used)
         );
         env.warn(WarningKind::LossOfKeys, printable(&warning));
     }
     Ok(())
+}
+
+/// Describes what a node's backups lack, compared with those of another node.
+fn lack(own: &[BackupProgress], model: &[BackupProgress]) -> Option<String> {
+    let Some(first) = own.first() else { return Some("writes no continuous backup".to_owned()) };
+    if own.len() < model.len() {
+        return Some(format!("does not back up to {} destinations", model.len()));
+    }
+    let missing = model.first()?.recipients.as_ref()?.difference(first.recipients.as_ref()?).count();
+    (missing > 0).then(|| format!("does not encrypt its backups to {missing} of the recipients"))
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_documents::blob;
+    use keymesh_wire::time::Millis;
+
+    use super::*;
+
+    #[test]
+    fn a_new_node_needs_all_destinations_and_recipients() {
+        let backups = |destinations, recipients: &[&str]| {
+            let mut backup = BackupProgress::new(None, Millis(0), false);
+            backup.recipients = Some(recipients.iter().map(|name| blob(name)).collect());
+            vec![backup; destinations]
+        };
+        let nodes = [backups(0, &[]), backups(1, &["safe"]), backups(2, &["fay"]), backups(2, &["safe", "fay"])];
+        assert_eq!(nodes.map(|own| lack(&own, &backups(2, &["safe"])).is_some()), [true, true, true, false]);
+    }
 }

@@ -100,6 +100,9 @@ pub fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeC
             all.nodes.insert(card.node, card);
         }
     }
+    // The error lists the admitted nodes, which must not include the removed ones.
+    let is_unknown = |text: &&String| names::node(&all, text).is_err() && !text.contains(',');
+    nodes.iter().filter(is_unknown).try_for_each(|text| names::node(held.mesh(), text).map(drop))?;
     Ok(names::nodes(&all, nodes)?.into_iter().cloned().collect())
 }
 

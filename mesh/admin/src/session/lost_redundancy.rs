@@ -4,13 +4,43 @@ use keymesh_advisor::conditions::Surroundings;
 use keymesh_advisor::survival::{Basis, Loss, Observations, Reserves, Row, Survives};
 use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
+use keymesh_wire::ids::TenantId;
 
-use super::connect::{self, NodeSelection};
+use super::connect::{self, FetchedDocument, NodeSelection};
 use super::env::Env;
 use super::node_reports::query_nodes;
+use super::partial_tenant::excerpts;
+use crate::error::AdminError;
+use crate::report::pending::PendingProposal;
 use crate::report::status::conditions::{observations, surroundings};
 use crate::text::format::printable;
 use crate::warning::WarningKind;
+
+/// Warns of the rows that these proposals of one document would lose. A plan warns only once it is signed, which is after an
+/// approver's confirmation.
+#[doc(hidden)]
+pub fn warn_of_lost_redundancy(env: &Env, listed: &[&PendingProposal]) -> Result<(), AdminError> {
+    let Some(PendingProposal { document, .. }) = listed.first() else { return Ok(()) };
+    let in_document = |held: &FetchedDocument| {
+        let decisions = listed.iter().filter_map(|one| held.document.graph().get(&one.statement)?.body());
+        warn(env, held.document.state(), &Vec::from_iter(decisions));
+    };
+    if *document == env.mesh()?.into() {
+        return env.mesh_document().map(in_document);
+    }
+    let tenant = TenantId::from(*document).to_string();
+    let in_part = excerpts::attempt(env, Some(&tenant), |mut part| {
+        let undecided = part.undecided()?;
+        let chosen =
+            undecided.lacking().filter(|one| listed.iter().any(|other| other.statement == one.pending.statement));
+        let state = DocumentState::Tenant(part.tenant().assume_loaded().clone());
+        warn(env, &state, &Vec::from_iter(chosen.filter_map(|one| one.statement.body())));
+        Ok(())
+    });
+    in_part.unwrap_or_else(|| {
+        connect::tenant_document(env, Some(&tenant), NodeSelection::First).map(|read| in_document(&read.held))
+    })
+}
 
 /// Warns of the rows of `keymesh status` that these decisions would lose in a document.
 pub(crate) fn warn(env: &Env, before: &DocumentState, decisions: &[&Body]) {

@@ -427,7 +427,7 @@ pub fn placed_node(tenant: &TenantState, names: &Names, text: &str) -> Result<No
 pub fn principal_names(env: &Env, tenant: &PartialState) -> Names {
     let mesh = env.mesh_state().map(Names::of_mesh).unwrap_or_default();
     let remembered = env.context.nodes.iter().fold(mesh, |names, node| names.with(node.node, node.name.clone()));
-    remembered.with_tenant(tenant)
+    super::author::with_departed(remembered.with_tenant(tenant), env)
 }
 
 #[cfg(test)]

@@ -108,7 +108,7 @@ impl Places {
             Some(named) => BTreeMap::from([(named, String::new())]),
             None => known_tenants(env, &responses),
         };
-        let names = with_departed(with_former(Names::of_mesh(mesh.mesh()), &mesh.document), env);
+        let names = with_departed(Names::of_mesh(mesh.mesh()), env);
         let read = vec![Place { held: mesh, doors, names }];
         let mut places = Self { read, unread, hidden: BTreeSet::new(), no_key: None };
         let signer = match signer {
@@ -132,7 +132,7 @@ impl Places {
             let what = format!("tenant {name} ({tenant})").replace("  ", " ");
             match connect::tenant_document(env, Some(&tenant.to_string()), NodeSelection::All) {
                 Ok(FetchedTenant { held, doors }) => {
-                    let names = with_departed(with_former(principal_names(env, held.tenant()), &held.document), env);
+                    let names = with_former(principal_names(env, held.tenant()), &held.document);
                     places.read.push(Place { held, doors, names });
                 }
                 Err(error) if named.is_some() => return Err(error),

@@ -35,6 +35,12 @@ impl Reserves {
         worst >= Some(Outage::LeasedKeys) && worst > self.outage(&BTreeSet::new(), seen)
     }
 
+    /// Describes the most important operation that has stopped since an earlier state.
+    pub(super) fn outage_since(&self, earlier: &Self, seen: &Observations) -> Option<Verdict> {
+        let [before, after] = [earlier, self].map(|one| one.outage(&BTreeSet::new(), seen));
+        after.filter(|_| after > before).map(|outage| outage.verdict("AT ONCE, even without a further loss"))
+    }
+
     pub(super) fn without_node(&self, seen: &Observations) -> Option<Verdict> {
         self.without_any(&Vec::from_iter(self.working().map(|node| ("one node", BTreeSet::from([*node])))), seen)
     }

@@ -73,11 +73,12 @@ impl Basis {
             | Body::NameHolders(_)
             | Body::ProposeRoot(_)
             | Body::AdmitNode(_)
-            | Body::PlaceNode(_)
-            | Body::DisplaceNode(_) => Some(Self::Document),
-            Body::RemoveNode(_) | Body::NameVoters(_) | Body::ReshareRoot(_) | Body::RequireBackup(Some(_)) => {
-                Some(Self::Nodes)
-            }
+            | Body::PlaceNode(_) => Some(Self::Document),
+            Body::RemoveNode(_)
+            | Body::DisplaceNode(_)
+            | Body::NameVoters(_)
+            | Body::ReshareRoot(_)
+            | Body::RequireBackup(Some(_)) => Some(Self::Nodes),
             _ => None,
         }
     }

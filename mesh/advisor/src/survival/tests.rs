@@ -51,6 +51,19 @@ fn authors_and_approvers_learn_that_no_admin_can_be_spared() {
 }
 
 #[test]
+fn a_decision_that_stops_something_at_once_gets_a_warning_although_its_row_is_lost_already() {
+    let (mut tenant, displacement) = (tenant(&NODES[..3]), Body::DisplaceNode(who("n1")));
+    tenant.apply(&Body::SuspendAdmin(who("cleo")));
+    assert_eq!(Basis::of(&displacement), Some(Basis::Nodes));
+    for (decision, start) in
+        [(displacement, "key releases stop AT ONCE"), (Body::SetEndorsements(3), "changes stop AT ONCE")]
+    {
+        let lost = tenant.clone().lost_by(&[&decision], &Observations::default());
+        assert!(matches!(&lost[..], [row] if row.reason.starts_with(start)), "{lost:?}");
+    }
+}
+
+#[test]
 fn five_nodes_stop_changes_without_a_large_provider() {
     let seen = Observations::default();
     let provider = row(&tenant(&NODES), Loss::Provider, &seen);

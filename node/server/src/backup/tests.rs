@@ -267,7 +267,9 @@ async fn a_writer_waits_for_its_directory_and_repeats_the_base_but_no_audit_reco
     disk.statement(b"old");
     let (backups, task) = start();
     until("a failure", || backups.destinations[0].outcome().failing_since.is_some()).await;
-    assert_eq!(backups.progress(Millis(7000)), [BackupProgress::new(None, Millis(7000), false)]);
+    let mut progress = backups.progress(Millis(7000));
+    assert_eq!(progress[0].recipients.take().map(|all| all.len()), Some(1));
+    assert_eq!(progress, [BackupProgress::new(None, Millis(7000), false)]);
     fs::create_dir(folder.join("backups")).expect("created");
     until("a base", || backups.reach().is_some()).await;
     let stored = clock::wall();

@@ -541,3 +541,26 @@ fn scripts_get_the_warnings_of_the_text() {
     assert!(missing.is_empty(), "{missing:?}");
     assert!(results[0].0["effective"].is_boolean(), "{}", results[0].0);
 }
+
+#[test]
+fn status_distinguishes_a_lost_quorum_from_doors_that_only_this_computer_cannot_reach() {
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    fixture.0.set_defaults().expect("a context");
+    let (net, nodes) = (&fixture.0.net, fixture.admin(0, "status")["nodes"].take());
+    let closed = |index: usize| format!("--node=127.0.0.{index}:1={}", nodes[index]["node"].as_str().expect("an id"));
+    let line = format!("status --check --node={} {} {}", net.nodes[0].addresses.door, closed(1), closed(2));
+    fixture.admin(0, &line);
+    net.kill(&[1, 2]);
+    fixture.run_among(&[0], net.cli(), 1, &line);
+}
+
+#[test]
+fn an_approver_sees_a_lost_row_before_the_question() {
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    fixture.0.set_defaults().expect("a context");
+    let net = &fixture.0.net;
+    fixture.admin(0, &format!("admin add bob={}", net.new_person("bob").expect("a key")));
+    fixture.run(&net.cli_as("bob"), 0, "root reshare --to=2\tof\tn1\tn2");
+    let shown = fixture.typed(1, "approve reshare-root", "no\n");
+    assert!(shown.contains("cannot spare one node"), "{shown}");
+}

@@ -7,7 +7,7 @@ use super::former_nodes::{self, MissingLog};
 use super::request_log::{RequestFilter, RequestLog};
 use crate::error::AdminError;
 use crate::session::audit_log::placed_doors;
-use crate::session::author::{with_departed, with_former};
+use crate::session::author::with_former;
 use crate::session::connect::{self, FetchedDocument, NodeSelection, Reader};
 use crate::session::env::{Door, Env};
 use crate::session::names::principal_names;
@@ -40,7 +40,7 @@ impl Sources {
         now: WallTime,
     ) -> Result<(Self, Vec<Door>), AdminError> {
         let (held, doors) = read_document(env)?;
-        let names = with_departed(with_former(principal_names(env, held.tenant()), &held.document), env);
+        let names = with_former(principal_names(env, held.tenant()), &held.document);
         let unread = unread(env, &held, &names);
         let (ledger, former) = (RequestLog::default(), Vec::new());
         Ok((Self { held, unread, former, names, ledger, since, until, now }, doors))

@@ -19,7 +19,7 @@ use crate::report::pending::Gap;
 use crate::session::change_set::{name_of, status_of};
 use crate::session::places::Place;
 use crate::text::Render;
-use crate::text::format::{count, indent, printable};
+use crate::text::format::{count, indent, list_words, printable};
 use crate::text::names::Names;
 use crate::text::table::TERMINAL_WIDTH;
 use crate::text::view::{Detail, View};
@@ -109,7 +109,11 @@ impl ChangedRight {
                 self.statement
             ),
             StatementStatus::Waits { have, required } => {
-                format!("{what}: {have} of {required} agreed; waits for {}", self.can_agree.join(" or "))
+                let others = match required.saturating_sub(*have) {
+                    0 | 1 => self.can_agree.join(" or "),
+                    missing => format!("{missing} of {}", list_words(&self.can_agree)),
+                };
+                format!("{what}: {have} of {required} agreed; waits for {others}")
             }
             StatementStatus::Agreed => format!("{what}: agreed; in effect as soon as enough nodes confirm it"),
             StatementStatus::Void => format!("{what}: not valid"),

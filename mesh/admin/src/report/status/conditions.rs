@@ -287,6 +287,11 @@ pub fn unknown_tenants<'p>(
     unknown.into_iter()
 }
 
+/// Returns the nodes that did not answer, although a peer reports a connection to them.
+pub(crate) fn silent_but_connected(nodes: &[NodeReport]) -> BTreeSet<NodeId> {
+    &observations(nodes).doubtful & &nodes.iter().filter_map(NodeReport::status).flat_map(reached_by).collect()
+}
+
 /// Returns whether machines get the keys of each tenant. `found` follows from the documents that the user may read, which
 /// are the mesh's and those of the tenants in `read`.
 pub fn releases(
@@ -295,10 +300,6 @@ pub fn releases(
     read: &BTreeSet<TenantId>,
     found: &[Finding],
 ) -> Vec<(String, Releases)> {
-    // Nodes need some seconds to notice that a peer has failed.
-    let reached: BTreeSet<NodeId> = nodes.iter().filter_map(NodeReport::status).flat_map(reached_by).collect();
-    let silent = observations(nodes).doubtful;
-    let may_lack_quorum = !silent.is_disjoint(&reached) && 2 * silent.len() >= nodes.len();
     let of_tenant = |(tenant, name): (&TenantId, &String)| {
         let leases = nodes.iter().filter_map(NodeReport::status).flat_map(|status| &status.leases);
         let leases: Option<Millis> = leases.filter(|lease| lease.tenant == *tenant).map(|lease| lease.remaining).max();
@@ -312,7 +313,7 @@ pub fn releases(
         });
         // Nodes count all custodians that are connected. Without the tenant, it is unknown whether enough of them serve.
         let hindered = holders.clone().filter(|status| has_condition(status, NOT_SERVING)).count();
-        let is_doubtful = !read.contains(tenant) && (may_lack_quorum || 2 * hindered > holders.clone().count());
+        let is_doubtful = !read.contains(tenant) && 2 * hindered > holders.clone().count();
         let own = if is_doubtful { own.max(Releases::Unknown) } else { own };
         let best = holders.map(|status| seen_by(status, tenant, read.contains(tenant), leases)).min();
         (name.clone(), own.max(best.unwrap_or(Releases::Unknown)))
@@ -487,12 +488,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_has_not_noticed_the_loss_of_its_peers_proves_nothing() {
+    fn a_silent_node_is_in_doubt_while_a_peer_reports_a_connection() {
         let mut nodes = [reporting(1, "old-backup", vec![ACME]), silent(2), silent(3)];
         if let NodeAnswer::Status { status, .. } = &mut nodes[0].answer {
-            status.peers = vec![peer(2, true), peer(3, true)];
+            status.peers = vec![peer(2, true), peer(3, false)];
         }
-        assert_eq!(releases(&nodes, &places(), &BTreeSet::new(), &[])[0].1, Releases::Unknown);
+        assert_eq!(silent_but_connected(&nodes), BTreeSet::from_iter(nodes[1].node()));
     }
 
     #[test]
