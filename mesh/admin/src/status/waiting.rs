@@ -34,7 +34,7 @@ struct InPlace {
     /// Machines that lack approvals or the key of a disk, or may have been copied.
     machines: usize,
     proposals: usize,
-    /// Those of the proposals that no one should approve.
+    /// The number of these proposals that no one should approve.
     #[serde(skip_serializing_if = "is_zero")]
     outdated: usize,
     /// Proposals that only wait for a block.

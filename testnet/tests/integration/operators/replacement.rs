@@ -27,7 +27,9 @@ fn a_running_and_a_dead_node_leave_three_tenants() {
     let zones = THREE_NODES.map(|place| place.zone);
     let bank = mesh.net.create_tenant("bank", &["ann", "bob"], &zones).expect("a tenant");
     mesh.net.create_root(&bank, &["n1", "n2", "n3"], 2).expect("a root");
-    mesh.net.cli_as("admin").json(["tenant", "create", "lab"]).expect("a second tenant of one admin");
+    let admin = format!("--admin=admin={}", mesh.net.key_of("admin").display());
+    let line = ["tenant", "create", "lab", &admin, "--endorsements=1", "--zones"];
+    mesh.net.cli_as("admin").json(line.iter().chain(&zones)).expect("a second tenant of one admin");
     let new = SUCCESSORS.map(|place| mesh.net.join(place, "founder").expect("admitted"));
     let net = &mesh.net;
     net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
@@ -39,11 +41,13 @@ fn a_running_and_a_dead_node_leave_three_tenants() {
     let of = |steps: &[Value], document: &str| steps.iter().find(|step| step["document"] == document).cloned();
     assert_eq!(unfinished("founder").len(), 3, "the operator may read no tenant, and removes no node");
     let left = unfinished("admin");
-    assert_eq!(
-        ["tenant acme", "tenant lab"].map(|tenant| of(&left, tenant)),
-        [None, None],
-        "their only admin finishes in one run"
-    );
+    assert_eq!(of(&left, "tenant acme"), None, "its only admin finishes in one run");
+    let lab = of(&left, "tenant lab").expect("it has no root");
+    assert!(lab["why"].to_string().contains("root create --tenant lab"), "the same run has placed it: {lab}");
+    let root = ["root", "create", "--tenant", "lab", "--custodians", "n1", "n4", "n5", "--threshold", "2"];
+    net.cli_as("admin").json(root).expect("a proposal");
+    net.cli_as("admin").within(2 * TIMEOUT).json(["root", "status", "--tenant", "lab", "--wait=3m"]).expect("a root");
+    assert_eq!(of(&unfinished("admin"), "tenant lab"), None);
     for (person, other) in [("ann", "bob"), ("ann", "bob"), ("bob", "ann")] {
         let waits = of(&unfinished(person), "tenant bank").expect("a step");
         assert_eq!((&waits["state"], &waits["of"]), (&json!("signatures"), &json!([other])), "{waits}");

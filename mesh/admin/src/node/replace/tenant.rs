@@ -158,8 +158,9 @@ impl Run {
         let Some(spec) = handover.committee(&root.specs(), place.into()) else {
             return blocked(format!(
                 "with these nodes, {id} would not survive the loss of one, or a provider could open it alone; name more \
-                 nodes after --with, or place nodes with `keymesh tenant place` and choose the custodians: \
-                 keymesh root reshare {options} --to \"T of NODE ...\""
+                 nodes after --with, or place nodes with `keymesh tenant place {}` and choose the custodians: \
+                 keymesh root reshare {options} --to \"T of NODE ...\"",
+                tenant.option()
             ));
         };
         let silent = without_quorum(&committee.spec, &self.up).unwrap_or_default();
@@ -213,17 +214,19 @@ impl Run {
         let bodies: Vec<Body> = placed.map(|node| Body::DisplaceNode(*node)).collect();
         let blocked = |why: &str| Ok(Some((what.clone(), StepState::Blocked { why: why.to_owned() })));
         if !bodies.is_empty() && state.live_roots().next().is_none() && tenant.has_leaving_voter() {
-            return blocked(
-                "until it has a root, its first nodes vote on its changes; first run `keymesh root create`",
-            );
+            return blocked(&format!(
+                "until it has a root, its first nodes vote on its changes; first run `keymesh root create {}`",
+                tenant.option()
+            ));
         }
         if !(bodies.is_empty() || tenant.keeps_known_node() || self.command.machines_ready) {
+            let option = tenant.option();
+            let fleets = format!(", give fleets a new file from `keymesh fleet file {option}`");
             let why = format!(
-                "its machines may know only nodes that leave. Give them and the gateways agent.pins and the setting `nodes` from `keymesh agent \
-                 config --tenant {} --out agent.toml`. Then run \
-                 `keymesh-agent boot install` where disks open at boot{}, and add --machines-ready",
-                shell_word(&state.name),
-                if state.fleets.is_empty() { "" } else { ", give fleets a new file from `keymesh fleet file`" }
+                "its machines may know only nodes that leave. Give them and the gateways agent.pins and the setting `nodes` \
+                 from `keymesh agent config {option} --out agent.toml`. Then run `keymesh-agent boot install` where disks open \
+                 at boot{}, and add --machines-ready",
+                if state.fleets.is_empty() { "" } else { &fleets }
             );
             return blocked(&why);
         }
@@ -333,7 +336,10 @@ impl Tenant<'_> {
             }
         }
         if let Some(nodes) = list(self.leaving.iter().filter(|node| self.state.has_last_set_secret(node)).collect()) {
-            let why = format!("no other custodian has the set secrets of {nodes}; see `keymesh tenant post-quantum`");
+            let why = format!(
+                "no other custodian has the set secrets of {nodes}; see `keymesh tenant post-quantum {}`",
+                self.option()
+            );
             return Some(StepState::Nodes { why });
         }
         // Custodians keep a retired root for a day, in case the copies of its keys are false.
@@ -347,12 +353,17 @@ impl Tenant<'_> {
         })
     }
 
+    /// Returns the option for advised commands, because one run covers several tenants.
+    fn option(&self) -> String {
+        format!("--tenant {}", shell_word(&self.state.name))
+    }
+
     /// Returns the advice to save a node's audit log. The log grows until the node is removed, so this is no earlier step.
     fn saving(&self, node: &str) -> String {
         format!(
             "FIRST, unless its disk is lost, save the audit log of {node} while it runs, or reports about its time stay \
-             incomplete: keymesh audit save {node} --tenant {}",
-            shell_word(&self.state.name)
+             incomplete: keymesh audit save {node} {}",
+            self.option()
         )
     }
 

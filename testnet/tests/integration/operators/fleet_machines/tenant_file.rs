@@ -295,7 +295,7 @@ fn a_renamed_issuer_stays_until_its_successor_is_in_effect() {
     let issuer =
         trusted.as_array().expect("a list").iter().find(|one| one["kind"] == "oidc-token").expect("the issuer");
     scene.admin(&format!("evidence distrust {}", text(&issuer["sha256"])));
-    scene.typed("bob", &format!("endorse {}", text(&rotation)), "y\n", 1, "was not endorsed");
+    scene.typed("bob", &format!("endorse {}", text(&rotation)), "y\n", 1, "distrust-evidence");
     assert!(issuers().is_empty());
 }
 
