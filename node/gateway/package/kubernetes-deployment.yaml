@@ -64,7 +64,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: gateway
-          image: localhost/keymesh-gateway:0.4.0
+          image: localhost/keymesh-gateway:0.5.0
           ports:
             - { name: vault, containerPort: 8200 }
             - { name: monitoring, containerPort: 9464 }

@@ -2,7 +2,7 @@
 #
 # They use the network of the machine, so the command line there reaches them at the addresses that they advertise.
 x-node: &node
-  image: localhost/keymesh:0.4.0
+  image: localhost/keymesh:0.5.0
   network_mode: host
   read_only: true
   cap_drop: [ALL]

@@ -80,7 +80,7 @@ spec:
                 matchLabels: { app.kubernetes.io/name: keymesh }
       initContainers:
         - name: files
-          image: localhost/keymesh:0.4.0
+          image: localhost/keymesh:0.5.0
           args: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /etc/keymesh/mesh.genesis, --name, $(NAME), --zone, aws/eu-west-1a, --mesh-listen, "[::]:7400", --door-listen, "[::]:7401", --hint, "keymesh-0.keymesh:7400", --hint, "keymesh-1.keymesh:7400", --hint, "keymesh-2.keymesh:7400"]
           env: &environment
             - name: NAME
@@ -99,7 +99,7 @@ spec:
             - { name: genesis, mountPath: /etc/keymesh, readOnly: true }
       containers:
         - name: node
-          image: localhost/keymesh:0.4.0
+          image: localhost/keymesh:0.5.0
           args: [run, --config, /var/lib/keymesh/node/node.toml]
           env: *environment
           ports:
