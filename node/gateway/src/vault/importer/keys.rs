@@ -13,6 +13,8 @@ use crate::vault::transit::{Cipher, MAX_KEY_VERSIONS};
 
 /// The context of test ciphertexts. Keys that are not derived ignore it.
 const CONTEXT: &[u8] = b"keymesh import";
+/// The data that fits into a request as Base64, with room for the other fields.
+const MAX_DATA_KIB: usize = crate::vault::BODY_BYTES / 1024 * 3 / 4 - 18;
 
 /// A key, as Vault and the gateway describe it.
 #[derive(Deserialize)]
@@ -70,6 +72,10 @@ impl Run<'_> {
         if key.auto_rotate_period.is_some_and(|period| period > 0) {
             findings.notes.insert("Vault rotates this key automatically, but the gateway does not".to_owned());
         }
+        // Vault stores no ciphertexts, so only the user can know whether there are larger ones.
+        findings.notes.insert(format!(
+            "the gateway cannot decrypt more than about {MAX_DATA_KIB} KiB at once; keep Vault while you have larger ciphertexts"
+        ));
         let samples = self.samples(name, &key, cipher, &keys).await?;
         let copy_path = format!("{to_mount}/keys/{name}");
         let (present, oldest) = match gateway.read::<Described>(&copy_path).await? {

@@ -213,6 +213,8 @@ async fn a_key_counts_as_copied_only_if_the_gateway_decrypts_each_version() {
     let (from, to) = (transit_server(json!({}), 0), Scene::new());
     let mut first = Import { is_dry_run: true, ..import(&from, &to, "transit").await };
     assert_eq!(statuses(&first).await, [Missing]);
+    let report = first.run(|_, _, _| {}).await.expect("a report");
+    assert!(report.to_string().contains("750 KiB"), "{report}");
     first.is_dry_run = false;
     assert_eq!(statuses(&first).await, [Copied]);
     assert_eq!(statuses(&first).await, [Equal]);
