@@ -212,6 +212,7 @@ impl PartialState {
         fn shown_scopes(who: &PrincipalId) -> BTreeSet<Scope>;
         fn to_lease(sealed_to: &GenerationRef) -> GenerationRef;
         fn undone_by(body: &Body) -> Option<&RevokedRight>;
+        fn undone_in_new_scope(body: &Body) -> Option<&RevokedRight>;
     }
 }
 

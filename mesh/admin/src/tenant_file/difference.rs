@@ -212,14 +212,17 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Returns true if an assignment would undo a revocation. For a scope that does not exist yet, the one around it decides.
+    /// Returns true if an assignment would undo a revocation. There is no `assignment` if its scope does not exist yet.
     fn is_revoked(&self, assignment: Option<Body>, RoleKey { scope, holder, role }: &RoleKey) -> bool {
-        let assignment = assignment.or_else(|| {
-            let mut around = scope.rmatch_indices('/').map(|(end, _)| &scope[..end]).chain([TENANT]);
-            let (scope, roles) = (around.find_map(|path| self.present.scope(path))?, vec![*role]);
-            Some(Body::AssignRoles(NewRoles { principal: *holder, name: String::new(), scope, roles, until: None }))
-        });
-        assignment.is_some_and(|body| self.present.tenant().undone_by(&body).is_some())
+        let tenant = self.present.tenant();
+        if let Some(body) = assignment {
+            return tenant.undone_by(&body).is_some();
+        }
+        let mut around = scope.rmatch_indices('/').map(|(end, _)| &scope[..end]).chain([TENANT]);
+        around.find_map(|path| self.present.scope(path)).is_some_and(|scope| {
+            let new = NewRoles { principal: *holder, name: String::new(), scope, roles: vec![*role], until: None };
+            tenant.undone_in_new_scope(&Body::AssignRoles(new)).is_some()
+        })
     }
 
     fn evidence(&mut self) {

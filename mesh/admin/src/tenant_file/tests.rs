@@ -163,6 +163,23 @@ fn a_file_gives_nothing_back_that_was_taken_away() {
 }
 
 #[test]
+fn a_revocation_blocks_a_role_in_a_new_scope_only_from_above() {
+    for (revoked_in, state) in [("dev/disks", "differs"), ("dev", "blocked"), ("/", "blocked")] {
+        let ((mut tenant, disks, file), principal) = (furnished(), key_of("eve").principal());
+        let scope = present(&tenant).scope(revoked_in).expect("a scope");
+        let kept = NewRoles { principal, name: "eve".into(), scope: disks, roles: vec![Role::KeyMaker], until: None };
+        let revocation = RoleRevocation { principal, role: Role::Launcher, scope };
+        for body in [Body::AssignRoles(kept), launcher(scope), Body::RevokeGrant(revocation)] {
+            decide(&mut tenant, &body);
+        }
+        let file =
+            file.replace("scope = \"dev/disks\"", "scope = 'dev/new'") + "\n[keyrings.'dev/new']\nclass = 'quorum'";
+        let found = steps(&tenant, &file, Extras::Keep).expect("valid");
+        assert!(found.contains(&format!("role launcher of eve in dev/new: {state}")), "{revoked_in}: {found:?}");
+    }
+}
+
+#[test]
 fn a_file_with_a_scope_prunes_only_there_and_may_describe_nothing_else() {
     let (tenant, ..) = furnished();
     let other_team = format!("{START}scope = \"shop\"\n");

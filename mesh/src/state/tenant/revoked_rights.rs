@@ -17,6 +17,15 @@ type Given = (BlobHash, Option<Role>, Scope);
 impl TenantState {
     /// Returns a revocation that this statement would undo. If a person has no rights left, any role undoes their revocation.
     pub fn undone_by(&self, body: &Body) -> Option<&RevokedRight> {
+        self.undone(body, |given, revoked| self.covers(given, revoked) || self.covers(revoked, given))
+    }
+
+    /// Like [`TenantState::undone_by`], but for a new namespace or keyring inside the statement's scope.
+    pub fn undone_in_new_scope(&self, body: &Body) -> Option<&RevokedRight> {
+        self.undone(body, |around, revoked| self.covers(revoked, around))
+    }
+
+    fn undone(&self, body: &Body, overlaps: impl Fn(&Scope, &Scope) -> bool) -> Option<&RevokedRight> {
         let given = given_by(body);
         let has_rights = |holder: &BlobHash| {
             self.grants
@@ -27,8 +36,7 @@ impl TenantState {
         };
         let is_undone = |revoked: &&RevokedRight| {
             given.iter().filter(|(holder, ..)| *holder == revoked.holder).any(|(holder, role, scope)| {
-                let overlaps = self.covers(scope, &revoked.scope) || self.covers(&revoked.scope, scope);
-                *role == revoked.role && overlaps || !has_rights(holder)
+                *role == revoked.role && overlaps(scope, &revoked.scope) || !has_rights(holder)
             })
         };
         self.revoked.iter().find(is_undone)
