@@ -62,6 +62,10 @@ impl Render for TrustBasisReport {
             format!("{}  {}\n    {}", weak.basis.statement, weak.what, weak.reasons.join("\n    "))
         };
         let mut lines: Vec<String> = self.found.iter().map(line).collect();
+        if self.found.iter().all(|weak| weak.basis.apart == 0 && !weak.basis.former.is_empty()) {
+            lines.push("These decisions stay in effect. Such a list is normal after admins have left, but the check cannot know \
+                 whether their keys were misused.".to_owned());
+        }
         lines.push(
             "If a decision is right, have other admins approve it: keymesh approve ID --as KEYFILE. If it is wrong, \
              revert it."
@@ -117,6 +121,9 @@ mod tests {
         let mut report = TrustBasisReport { checked: 3, found: vec![weak], place: "tenant acme".into() };
         assert!(report.is_bad());
         assert_matches("tenant-check-weak", &report);
+        report.found[0].basis.apart = 0;
+        let text = report.text(&View { width: None, detail: crate::text::view::Detail::Summary });
+        assert!(report.is_bad() && text.contains("normal after admins have left"), "{text}");
         report.found.clear();
         assert!(!report.is_bad());
         assert_matches("tenant-check", &report);

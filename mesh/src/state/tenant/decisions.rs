@@ -10,9 +10,7 @@ impl TenantState {
     /// Returns whether the decision in a statement still determines the state, or `None` for kinds that `keymesh tenant
     /// check` does not examine.
     pub fn follows_from(&self, id: StatementId, body: &Body) -> Option<bool> {
-        let has_any_role = |who: PrincipalId, scope: Scope| {
-            self.grants.iter().any(|held| (held.principal, held.scope) == (who, scope))
-        };
+        let has_any_role = |who, roles: &[Role], scope| roles.iter().any(|role| self.has_grant(who, *role, scope));
         Some(match body {
             Body::AddAdmin(person) => self.admins.contains_key(&person.principal),
             Body::RemoveAdmin(who) => !self.admins.contains_key(who),
@@ -20,8 +18,8 @@ impl TenantState {
             Body::PlaceNode(placement) => self.nodes.get(&placement.node) == Some(placement),
             Body::DisplaceNode(node) => !self.nodes.contains_key(node),
             Body::Grant(new) => self.has_grant(new.principal, new.role, new.scope),
-            Body::Delegate(new) => has_any_role(new.principal, Scope::Namespace(new.namespace)),
-            Body::AssignRoles(new) => has_any_role(new.principal, new.scope),
+            Body::Delegate(new) => has_any_role(new.principal, &new.roles, Scope::Namespace(new.namespace)),
+            Body::AssignRoles(new) => has_any_role(new.principal, &new.roles, new.scope),
             Body::RevokeGrant(gone) => !self.has_grant(gone.principal, gone.role, gone.scope),
             Body::SetPolicy(policy) => {
                 self.policies.get(&policy.scope).is_some_and(|heads| heads.iter().any(|head| head.statement == id))
@@ -98,7 +96,13 @@ mod tests {
             sponsor: Some(PrincipalId::from_bytes([11; 32])),
         };
         let is_there = |tenant: &TenantState| tenant.shows(&Body::AssignRoles(new.clone())) == Some(true);
+        let applies = |tenant: &TenantState| {
+            tenant.follows_from(StatementId::from_bytes([5; 32]), &Body::AssignRoles(new.clone()))
+        };
+        tenant.grants.insert(assigned(Role::Launcher, None));
+        assert_eq!(applies(&tenant), Some(false), "another role in the same scope");
         tenant.grants.insert(assigned(Role::KeyMaker, new.until));
+        assert_eq!(applies(&tenant), Some(true));
         assert!(!is_there(&tenant), "one of two roles");
         tenant.grants.insert(assigned(Role::Approver, None));
         assert!(!is_there(&tenant), "an earlier role without an end");
