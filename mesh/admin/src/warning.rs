@@ -70,6 +70,8 @@ pub enum WarningKind {
     Lockout,
     /// The mesh survives fewer losses after a change.
     LostRedundancy,
+    /// A node's advertised name has an address that other networks cannot reach.
+    PrivateAddress,
 }
 
 impl fmt::Display for Warning {

@@ -5,6 +5,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::mesh::{read_genesis, write_new};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::format::path_text;
+use keymesh_admin::warning::WarningKind;
 use keymesh_client::system::randomness;
 use keymesh_server::config::{Addresses, Config};
 use keymesh_server::keyfile::{self, KeyFileError, KeyKind};
@@ -90,8 +92,27 @@ pub fn create(env: &Env, init: &InitArgs, genesis: &CheckedStatement) -> Result<
         // A passphrase for a key that does not exist would only prevent the next attempt.
         let _ = recovery.filter(|_| !has_key()).map(fs::remove_file);
     })?;
+    if let Some(warning) = Config::load(&init.dir.join(CONFIG)).ok().as_ref().and_then(private_name) {
+        env.warn(WarningKind::PrivateAddress, warning);
+    }
     init.backups.probe(env, &init.dir)?;
     Ok(node)
+}
+
+/// Returns a warning if an advertised name has a private address here, as the public name of an EC2 instance has in its network.
+fn private_name(config: &Config) -> Option<String> {
+    let (names, at) = (&config.advertised_names, config.advertise);
+    [(&names.mesh, at.mesh.ip()), (&names.door, at.door.ip())].into_iter().find_map(|(name, address)| {
+        let is_private = match address.to_canonical() {
+            IpAddr::V4(address) => address.is_private() || matches!(address.octets(), [100, 64..128, ..]),
+            IpAddr::V6(address) => address.is_unique_local(),
+        };
+        let name = name.as_ref().filter(|_| is_private && config.reachable)?;
+        Some(format!(
+            "{name} has the private address {address} on this machine, and the node publishes that address instead of the \
+             name; if others cannot reach it, set the node up in an empty directory with its public address, before it is added"
+        ))
+    })
 }
 
 /// Creates the files of a new node. Gets the protection of its key after checking everything else.
@@ -270,5 +291,20 @@ mod tests {
         run(parent.path(), "n1").expect("set up");
         let warns = |name: &str| run(parent.path(), name).expect("it exists").text.contains("WARNING");
         assert_eq!((warns("n1"), warns("n2")), (false, true));
+    }
+
+    #[test]
+    fn a_name_with_a_private_address_gets_a_warning() {
+        let parent = tempfile::tempdir().expect("a folder");
+        let mut config = configuration(&n1(parent.path()).0, MeshId::from_bytes([1; 32])).expect("valid");
+        for (address, is_private) in
+            [("172.31.0.5", true), ("100.64.0.5", true), ("fd00::5", true), ("192.0.2.5", false)]
+        {
+            config.advertise.door.set_ip(address.parse().expect("an address"));
+            for name in [None, Some("n1.example:7401")] {
+                config.advertised_names.door = name.map(str::to_owned);
+                assert_eq!(private_name(&config).is_some(), is_private && name.is_some(), "{address}");
+            }
+        }
     }
 }
