@@ -86,6 +86,11 @@ enum Command {
     },
     /// Renew this machine's membership in its fleet, if that is due
     Renew,
+    /// Take the nodes and pins from new files, and keep all other settings
+    UpdateNodes {
+        /// Read this file from `keymesh agent config`, and the pins next to it
+        file: PathBuf,
+    },
     /// Get a key and pass it to another program
     #[command(subcommand)]
     Key(Key),
@@ -136,6 +141,7 @@ pub fn run() -> ExitCode {
         Command::Join(how) => join::run(&common, how),
         Command::Identity(command) => identity::run(&common, command),
         Command::Enrol { ticket, evidence, .. } => identity::enrol(&common, ticket.as_deref(), &evidence),
+        Command::UpdateNodes { file } => join::update::run(&common, &file),
         Command::Renew => fleet::renew(&common),
         Command::Key(command) => key::run(&common, command),
         Command::Volume(command) => volume::run(&common, command),

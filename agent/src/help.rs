@@ -7,7 +7,7 @@ use keymesh_manual::help::{Group, by_use};
 const GROUPS: &[Group] = &[
     ("Every day", &["join", "status", "doctor", "volume open", "volume list"]),
     ("Disks and keys", &["volume", "disk", "boot", "image", "key", "serve"]),
-    ("The steps of `join`", &["identity", "enrol", "renew"]),
+    ("The steps of `join`", &["identity", "enrol", "renew", "update-nodes"]),
 ];
 
 pub const GUESSES: Guesses = Guesses {
@@ -88,6 +88,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("boot status", &[""]),
     ("boot remove", &[""]),
     ("renew", &[""]),
+    ("update-nodes", &["nodes.toml    # after `keymesh node replace`"]),
     ("serve", &[""]),
     ("status", &["", "--node 10.0.0.5:7401"]),
     ("doctor", &["", "db-1.join    # before the machine joins", "--json > report.json"]),

@@ -9,6 +9,7 @@ mod file;
 mod nodes;
 mod root;
 pub(super) mod target;
+pub mod update;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -8,6 +8,7 @@ mod fake;
 mod packages;
 mod packaging;
 mod support;
+mod update_nodes;
 mod volumes;
 
 // `fake` belongs to `keymesh-client`, and finds this there as `crate::system`.

@@ -84,7 +84,7 @@ pub(super) fn configure(common: &Common, config: &Path, file: &JoinFile) -> Resu
 
 /// Returns true if the machine has newer pins than the file, as when a boot script still has the first one. The configuration
 /// then has the nodes that came with these pins.
-fn is_outdated(config: &Path, file: &JoinFile) -> bool {
+pub(super) fn is_outdated(config: &Path, file: &JoinFile) -> bool {
     let present = Pins::read(&Pins::path(config)).ok().flatten().filter(|pins| pins.tenant == file.tenant);
     present.zip(file.pins.as_ref()).is_some_and(|(present, new)| new.written < present.written)
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use keymesh_access::RootPin;
-use keymesh_agent::config::{Config, KeyName};
+use keymesh_agent::config::{Config, ConfigError, KeyName};
 use keymesh_agent::metadata;
 use keymesh_client::pins::Pins;
 use keymesh_wire::carried::CarriedText;
@@ -115,6 +115,43 @@ impl Source {
 }
 
 impl JoinFile {
+    /// Reads the nodes of a configuration and the pins next to it, as a file without an admission or keys.
+    pub fn of_configuration(file: &Path) -> Result<Self, Failure> {
+        let wrong = |what: String| {
+            Failure::new(Status::Usage, format!("{what}; copy both files that `keymesh agent config` writes"))
+        };
+        #[derive(Deserialize)]
+        struct Written {
+            mesh: MeshId,
+            tenant: TenantId,
+            nodes: Vec<String>,
+        }
+        let text = keymesh_wire::text::read(file, MAX_BYTES).map_err(ConfigError::File)?;
+        Config::parse(file, &text)?;
+        let written = toml::from_str::<Written>(&text).ok().filter(|written| !written.nodes.is_empty());
+        let Written { mesh, tenant, nodes } =
+            written.ok_or_else(|| wrong(format!("{} needs `mesh`, `tenant` and `nodes`", path(file))))?;
+        let place = Pins::path(file);
+        let pins = Pins::read(&place).map_err(|error| Failure::new(Status::Usage, error.to_string()))?;
+        if pins.as_ref().is_none_or(|pins| pins.tenant != tenant) {
+            return Err(wrong(format!("{} is missing, or belongs to another tenant", path(&place))));
+        }
+        Ok(Self {
+            keymesh_join: VERSION,
+            mesh,
+            tenant,
+            nodes,
+            pins,
+            instance: None,
+            key: None,
+            other_keys: Vec::new(),
+            reinstalled: false,
+            ticket: None,
+            fleet: None,
+            own_keys: None,
+        })
+    }
+
     /// Returns true if this file or the mesh has said that the machine was reinstalled.
     pub fn is_reinstalled(&self, settings: &Settings) -> bool {
         self.reinstalled || Joined::read(settings).is_ok_and(|joined| joined.is_reinstalled)

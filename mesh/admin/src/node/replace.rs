@@ -30,7 +30,7 @@ use super::invite::read_invite;
 use super::remove;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure, after_earlier_steps};
-use crate::report::handover::{HandoverReport, Step, StepState};
+use crate::report::handover::{HandoverReport, Step, StepState, TENANTS_READY};
 use crate::report::lockout::Role;
 use crate::report::removed_nodes::removed_nodes;
 use crate::report::status::NodeReport;
@@ -301,10 +301,9 @@ impl Run {
         if stored_at.iter().all(|node| self.nodes.leaves(node)) {
             Some("only nodes that leave store it; its admins must run the command".to_owned())
         } else if stored_at.iter().any(is_member) && !self.command.tenants_ready {
-            Some(
-                "your key may not read it; its admins must run the command, and an operator then adds --tenants-ready"
-                    .into(),
-            )
+            Some(format!(
+                "your key may not read it; its admins must run the command, and an operator then adds {TENANTS_READY}"
+            ))
         } else {
             None
         }

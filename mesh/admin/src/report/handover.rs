@@ -6,6 +6,10 @@ use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::view::View;
 
+/// The options with which a user confirms what the command cannot check. A step that needs one ends its reason with it.
+pub(crate) const MACHINES_READY: &str = "--machines-ready";
+pub(crate) const TENANTS_READY: &str = "--tenants-ready";
+
 /// The result of `keymesh node replace`.
 #[derive(Debug, Default, Serialize)]
 pub struct HandoverReport {
@@ -53,6 +57,10 @@ pub enum StepState {
 }
 
 impl Step {
+    fn needs(&self, option: &str) -> bool {
+        matches!(&self.state, StepState::Blocked { why } if why.ends_with(option))
+    }
+
     pub(crate) fn text(&self) -> String {
         let line = |mark: &str| format!("{mark}  {}: {}", self.document, self.what);
         let why = match &self.state {
@@ -77,7 +85,16 @@ impl Render for HandoverReport {
             lines.extend(self.afterwards.iter().map(|advice| format!("  - {advice}")));
             lines.push(format!("\n{leaving} may be erased"));
         } else {
-            lines.push(format!("\nNot finished: do not stop or erase {leaving}. To continue:\n  {}", self.command));
+            // The field `command` lacks these options, so that a script that repeats it confirms nothing.
+            let needed = [MACHINES_READY, TENANTS_READY]
+                .into_iter()
+                .filter(|option| self.steps.iter().any(|step| step.needs(option)));
+            let options: String = needed.map(|option| format!(" {option}")).collect();
+            let when = if options.is_empty() { "" } else { ", ONLY AFTER the work above is done" };
+            lines.push(format!(
+                "\nNot finished: do not stop or erase {leaving}. To continue{when}:\n  {}{options}",
+                self.command
+            ));
         }
         lines.join("\n")
     }
@@ -112,5 +129,14 @@ mod tests {
         report.steps.truncate(1);
         (report.may_be_erased, report.afterwards) = (true, words(&["rotate keys"]));
         assert_matches("node-replace", &report);
+    }
+
+    #[test]
+    fn the_next_command_has_the_option_that_a_step_needs() {
+        let state = StepState::Blocked { why: format!("update the machines, and add {MACHINES_READY}") };
+        let steps = vec![Step { document: "tenant acme".into(), what: "displace n3".into(), state }; 2];
+        let report = HandoverReport { steps, command: "keymesh node replace n3".into(), ..HandoverReport::default() };
+        let text = report.text(&View { width: None, detail: crate::text::view::Detail::Summary });
+        assert!(text.ends_with("is done:\n  keymesh node replace n3 --machines-ready"), "{text}");
     }
 }

@@ -8,7 +8,7 @@ use crate::lives::checks;
 use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
-use crate::lives::model::{FOUNDERS, Model, NodeState, Root};
+use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, Model, NodeState, Root};
 use crate::testnet::TIMEOUT;
 
 /// The number of nodes at which no step adds further ones.
@@ -181,6 +181,19 @@ pub fn configure_machines(life: &mut Life) -> Result<(), Fault> {
     life.must("ann", &format!("agent config --out agent.toml --metadata {}", life.metadata)).map(drop)
 }
 
+/// Gives a machine the present nodes as `node replace` advises, unless its agent is too old for that.
+fn update_nodes(life: &mut Life) -> Result<(), Fault> {
+    let agent = life.agent(FIRST_MACHINE);
+    if !agent.run(["update-nodes", "--help"])?.succeeded() {
+        return Ok(());
+    }
+    life.remove("nodes.toml");
+    life.remove("nodes.pins");
+    life.must("ann", "agent config --out nodes.toml")?;
+    agent.json(["update-nodes", "nodes.toml", "--json"])?;
+    life.newest(FIRST_KEY).map(drop)
+}
+
 /// Tells people and machines the present nodes.
 fn announce(life: &mut Life) -> Result<(), Fault> {
     for person in life.model.admins() {
@@ -245,6 +258,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         life.soon(|| life.look(&format!("audit save {old}")))?;
     }
     life.net.kill(&[life.net.at(old)]);
+    update_nodes(life)?;
     announce(life)?;
     if is_current {
         let missing = life.soon(|| life.look("report instances"))?.value["missing_logs"].take();

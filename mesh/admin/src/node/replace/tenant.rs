@@ -17,7 +17,7 @@ use crate::backup::snapshot::Source;
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::handover::StepState;
+use crate::report::handover::{MACHINES_READY, StepState};
 use crate::report::outcome::StatementStatus;
 use crate::root::change;
 use crate::session::audit_log::saved;
@@ -223,9 +223,9 @@ impl Run {
             let option = tenant.option();
             let fleets = format!(", give fleets a new file from `keymesh fleet file {option}`");
             let why = format!(
-                "its machines may know only nodes that leave. Give them and the gateways agent.pins and the setting `nodes` \
-                 from `keymesh agent config {option} --out agent.toml`. Then run `keymesh-agent boot install` where disks open \
-                 at boot{}, and add --machines-ready",
+                "its machines may know only nodes that leave. First {}. Then run `keymesh-agent boot install` \
+                 where disks open at boot{}, and add {MACHINES_READY}",
+                tenant.updating_machines(),
                 if state.fleets.is_empty() { "" } else { &fleets }
             );
             return blocked(&why);
@@ -367,6 +367,15 @@ impl Tenant<'_> {
         )
     }
 
+    /// Returns the advice to give the present nodes to machines.
+    fn updating_machines(&self) -> String {
+        format!(
+            "run `keymesh agent config {} --out nodes.toml`, copy nodes.toml and nodes.pins to machines and gateways, and \
+             run `keymesh-agent update-nodes nodes.toml` there",
+            self.option()
+        )
+    }
+
     /// Returns what the admins should do after the nodes have left.
     fn advice(&self) -> Vec<String> {
         let name = shell_word(&self.state.name);
@@ -386,9 +395,7 @@ impl Tenant<'_> {
         });
         let usual = [
             format!("list the keys that these nodes could read: keymesh key rotate --due --dry-run --tenant {name}"),
-            format!(
-                "copy agent.pins and only the setting `nodes` to machines and gateways, from: keymesh agent config --tenant {name} --out agent.toml"
-            ),
+            self.updating_machines(),
         ];
         exposed.chain(usual).collect()
     }
