@@ -147,7 +147,7 @@ fn send(env: &Env, changes: ChangeSet, what: String, who: PrincipalId) -> Result
     // A new admin counts only once the change is final.
     let admins = sent.held.document.mesh().map_or_else(|| &sent.held.tenant().admins, |mesh| &mesh.admins);
     let warning = Admins::of(admins, role).warning();
-    // The plan may have said the same, so that only scripts still need it.
+    // Do not print the warning again if the plan has shown it. The JSON always contains it.
     let is_new = env.warnings().iter().all(|given| given.kind != WarningKind::Lockout);
     Ok(changed(sent.report(), &what, who, warning.clone().filter(|_| is_new)).facts(json!({ "warning": warning })))
 }

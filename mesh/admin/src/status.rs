@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keymesh_advisor::conditions::list::{LOCKED_OUT, WAITING_DISKS};
+use keymesh_advisor::conditions::list::{CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, WAITING_DISKS};
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::list::Proposal;
-use keymesh_advisor::survival::Reserves;
+use keymesh_advisor::survival::{Reserves, Row};
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
@@ -31,7 +31,7 @@ use crate::approval;
 use crate::backup::previous_nodes;
 use crate::disk;
 use crate::error::{AdminError, ErrorKind};
-use crate::node::backups::remember_writers;
+use crate::node::backups::{forget_former_writers, remember_writers};
 use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
 use crate::report::removed_nodes::{needed_by_tenants, only_removed, removed_nodes};
@@ -70,6 +70,12 @@ pub struct StatusReport {
     /// Set if only removed nodes were queried, so that the other fields do not describe the mesh.
     #[serde(skip_serializing_if = "Option::is_none")]
     only_removed: Option<String>,
+    /// The table of losses of each document that was read.
+    #[serde(skip)]
+    rows: Vec<(DocumentId, Vec<Row>)>,
+    /// The nodes of each tenant that was read.
+    #[serde(skip)]
+    placed: BTreeMap<TenantId, BTreeSet<NodeId>>,
 }
 
 /// What a script requires of the mesh.
@@ -130,6 +136,28 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
         env.platform.sleep(Duration::from_secs(1));
     }
     Ok(examine(env, required, &in_doubt)?.0)
+}
+
+/// Like [`read`], after this computer has forgotten the redundancy and the continuous backups that the mesh no longer has. The
+/// report's notes name the warnings that have ended.
+pub fn accept_losses(env: &Env) -> Result<StatusReport, AdminError> {
+    let before = read(env, None)?;
+    if let Some(silent) = before.mesh.nodes.iter().find(|node| !node.is_up()) {
+        let what = format!("{} does not answer, so a loss may be unplanned", printable(&silent.name));
+        return Err(AdminError::usage(what).hint("start or remove that node first, as `keymesh status` advises"));
+    }
+    losses::forget_lost(env, &before.rows)?;
+    for (tenant, placed) in &before.placed {
+        forget_former_writers(env, (*tenant).into(), placed, &before.mesh.nodes)?;
+    }
+    let mut after = read(env, None)?;
+    let has_ended = |old: &&ConditionReport| {
+        [LOST_REDUNDANCY, CUSTODIAN_WITHOUT_BACKUP].contains(&old.code.as_str())
+            && after.mesh.conditions.iter().all(|new| (&new.code, &new.subject) != (&old.code, &old.subject))
+    };
+    let ended = before.mesh.conditions.iter().filter(has_ended);
+    after.mesh.notes.extend(ended.map(|old| format!("accepted on this computer: {}: {}", old.subject, old.what)));
+    Ok(after)
 }
 
 /// Returns the report, and the silent nodes that leave releases in doubt. For the nodes in `awaited`, it trusts their peers.
@@ -222,7 +250,9 @@ fn examine(
         notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().chain(missing_rules).collect(),
         name: held.map(|held| held.mesh().name.clone()),
     };
-    Ok((StatusReport { mesh: report, waiting, losses, next, has_failed, only_removed }, in_doubt))
+    let placed =
+        tenants.read.iter().map(|read| (read.state.id(), read.state.nodes().keys().copied().collect())).collect();
+    Ok((StatusReport { mesh: report, waiting, losses, next, has_failed, only_removed, rows, placed }, in_doubt))
 }
 
 /// Says whether machines get their keys, also for new disks.

@@ -10,6 +10,7 @@ use keymesh_wire::ids::{DocumentId, NodeId};
 use keymesh_wire::printable::shell_word;
 
 use crate::error::AdminError;
+use crate::report::status::NodeReport;
 use crate::session::connect;
 use crate::session::env::{Door, Env};
 use crate::session::holder_exchange::{read, write};
@@ -42,6 +43,24 @@ pub(crate) fn remember_writers<'s>(env: &Env, present: impl Iterator<Item = &'s 
         let _ = write(&path, &writers, true);
     }
     writers
+}
+
+/// Forgets the earlier writers of a document that have left it, or that report no destination. A node that is down, or whose
+/// backup fails, stays a writer.
+pub(crate) fn forget_former_writers(
+    env: &Env,
+    document: DocumentId,
+    placed: &BTreeSet<NodeId>,
+    nodes: &[NodeReport],
+) -> Result<(), AdminError> {
+    let path = env.context_path()?.with_extension(NOTE);
+    let mut writers: Writers = read(&path, MAX_NOTE_BYTES, "a note").unwrap_or_default();
+    let Some(known) = writers.get_mut(&document) else { return Ok(()) };
+    known.retain(|node| placed.contains(node));
+    for status in nodes.iter().filter(|node| node.continuous_backups.is_empty()).filter_map(NodeReport::status) {
+        known.remove(&status.node);
+    }
+    write(&path, &writers, true)
 }
 
 /// Returns the options of `keymesh node join` with which the mesh's nodes back up, each with the names of its nodes. One node can
@@ -93,7 +112,7 @@ pub(super) fn warn_of_missing(env: &Env, doors: &[Door], cards: &[NodeCard]) -> 
     Ok(())
 }
 
-/// Describes what a node's backups lack, compared with those of another node.
+/// Describes the destinations or recipients that are in `model`, but missing in `own`.
 fn lack(own: &[BackupProgress], model: &[BackupProgress]) -> Option<String> {
     let Some(first) = own.first() else { return Some("writes no continuous backup".to_owned()) };
     if own.len() < model.len() {

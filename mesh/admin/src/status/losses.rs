@@ -8,6 +8,7 @@ use keymesh_advisor::survival::{self, CANNOT_KNOW, Loss, Row, Survives};
 use keymesh_wire::ids::DocumentId;
 use serde::Serialize;
 
+use crate::error::AdminError;
 use crate::session::env::Env;
 use crate::session::holder_exchange::{read, write};
 use crate::text::format::count;
@@ -75,6 +76,18 @@ pub(super) fn compare_with_earlier(env: &Env, documents: &[(DocumentId, Vec<Row>
         Some(Finding { condition: Condition::with_code(LOST_REDUNDANCY)?, subject, details })
     };
     documents.iter().filter_map(finding).collect()
+}
+
+/// Forgets the losses that these documents no longer survive. Rows that are unknown now stay.
+pub(super) fn forget_lost(env: &Env, documents: &[(DocumentId, Vec<Row>)]) -> Result<(), AdminError> {
+    let path = env.context_path()?.with_extension(NOTE);
+    let mut survived: Survived = read(&path, MAX_NOTE_BYTES, "a note").unwrap_or_default();
+    for (document, rows) in documents {
+        if let Some(had) = survived.get_mut(document) {
+            had.retain(|loss| !rows.iter().any(|row| row.loss == *loss && row.survives.is_weak()));
+        }
+    }
+    write(&path, &survived, true)
 }
 
 /// Names the losses that would stop something, if there are any.

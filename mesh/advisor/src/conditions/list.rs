@@ -25,7 +25,8 @@ pub const SUSPENDED_CUSTODY: &str = "suspended-custody";
 pub const LOST_ROOT: &str = "lost-root";
 pub(super) const LOST_VERSIONS: &str = "lost-versions";
 pub const NO_LESSEE: &str = "no-lessee";
-pub(super) const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
+#[doc(hidden)]
+pub const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
 pub(super) const OLDER_MESH_RULES: &str = "older-mesh-rules";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
@@ -337,7 +338,7 @@ pub static CONDITIONS: &[Condition] = &[
     // This comparison also needs the tenant, so `of_backups` makes it.
     Condition::new(CUSTODIAN_WITHOUT_BACKUP, Warning, Check::Survey(|_| Vec::new()))
         .says("custodians have no complete continuous backup, although their committee has or had one")
-        .remedy("if their `node.toml` has no section `[backup]`, add one with the files that it names, and restart them; see continuous-backups.md"),
+        .remedy("if their `node.toml` has no section `[backup]`, add one with the files that it names, and restart them; see continuous-backups.md. If you ended all these backups on purpose, run `keymesh status --accept-losses`"),
     Condition::new("unforwarded-audit-records", Warning, Check::Node(node::drops_forwarded))
         .says("a collector has been unavailable for 30 seconds, or rejected audit records in the last ten minutes")
         .remedy("check the collector in the section `[forward]` of its `node.toml`")
@@ -423,7 +424,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("`keymesh key rotate --due --tenant TENANT`, then `keymesh-agent volume rotate` on the machines"),
     Condition::new(LOST_REDUNDANCY, Warning, Check::Survey(|_| Vec::new()))
         .says("it can no longer spare what it once could")
-        .remedy("start or replace what is missing, as losses.md describes; if that is intended, delete the file `*.survived` next to your context"),
+        .remedy("start or replace what is missing, as losses.md describes; if that is intended, run `keymesh status --accept-losses`"),
     // Weaknesses to remove in the next months.
     Condition::new(NO_ROOT, Info, Check::Tenant(tenant::no_root))
         .says("it has no root key yet, and so no keys")

@@ -42,16 +42,27 @@ impl Reserves {
                 "new disks may wait, because too few custodians write the required backup to two destinations"
                     .to_owned(),
             ),
-            Some(most) => (Survives::Yes, format!("{most} destinations have a current backup")),
+            Some(most) => {
+                let nodes = writers.iter().filter(|backups| backups.len() == most).count();
+                reported(&format!("{most} destinations have a current backup"), nodes)
+            }
         }
     }
 
     pub(super) fn without_recipient(&self, seen: &Observations) -> Verdict {
-        let backups = self.current_backups(seen).concat();
+        let writers = self.current_backups(seen);
+        let backups = writers.concat();
         let recipients: BTreeSet<_> = backups.iter().flat_map(|backup| backup.recipients.iter().flatten()).collect();
         match recipients.len() {
             _ if backups.is_empty() => self.without_backups(seen),
-            keys @ 2.. => (Survives::Yes, format!("{keys} keys each open a current backup")),
+            keys @ 2.. => {
+                let nodes = recipients.iter().map(|key| {
+                    let has_key =
+                        |backup: &&BackupProgress| backup.recipients.as_ref().is_some_and(|all| all.contains(*key));
+                    writers.iter().filter(|backups| backups.iter().any(has_key)).count()
+                });
+                reported(&format!("{keys} keys each open a current backup"), nodes.min().unwrap_or_default())
+            }
             _ if backups.iter().any(|backup| backup.recipients.is_none()) => {
                 (Survives::Unknown, "some nodes do not report their recipients".to_owned())
             }
@@ -87,4 +98,10 @@ impl Reserves {
         };
         (survives, reason.to_owned())
     }
+}
+
+/// Returns a good result with the number of nodes that claim it, because nothing here reads a backup.
+fn reported(claim: &str, nodes: usize) -> Verdict {
+    let source = if nodes == 1 { "only one node".to_owned() } else { format!("{nodes} nodes") };
+    (Survives::Yes, format!("{claim}, according to {source}"))
 }

@@ -144,3 +144,15 @@ fn the_table_has_the_worst_row_of_each_kind() {
     let rows = [4, 5].map(|up| tenant(&NODES[..up]).rows(&backing_up(&[2; 5], &["safe"]))).concat();
     assert_eq!(results(&rows), [Unknown, Yes, No, Partly, No, Yes, No]);
 }
+
+#[test]
+fn the_rows_about_backups_count_the_nodes_that_claim_them() {
+    let mut one_claims = backing_up(&[1; 5], &["safe"]);
+    one_claims.backups.extend(backing_up(&[2], &["safe", "fay"]).backups);
+    for (seen, source) in [(one_claims, "only one node"), (backing_up(&[2; 5], &["safe", "fay"]), "5 nodes")] {
+        for loss in [Loss::Destination, Loss::Recipient] {
+            let reason = row(&tenant(&NODES), loss, &seen).reason;
+            assert!(reason.ends_with(source), "{reason}");
+        }
+    }
+}

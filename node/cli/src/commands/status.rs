@@ -28,6 +28,9 @@ pub struct Show {
     /// Exit with status 1 unless the machines of all tenants with a root get their keys
     #[arg(long, value_enum, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "keys")]
     check: Option<Check>,
+    /// Stop this computer's warnings about redundancy and backups that you gave up on purpose; later losses still warn
+    #[arg(long, conflicts_with = "check")]
+    accept_losses: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -55,7 +58,8 @@ pub fn run(env: &Env, show: &Show) -> Result<Output, AdminError> {
         Check::Keys => Requirement::Keys,
         Check::Warnings => Requirement::NoWarnings,
     });
-    Ok(Output::summary_unless(&status::read(env, required)?, show.all))
+    let report = if show.accept_losses { status::accept_losses(env)? } else { status::read(env, required)? };
+    Ok(Output::summary_unless(&report, show.all))
 }
 
 /// Runs `keymesh digest`.

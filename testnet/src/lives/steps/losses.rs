@@ -62,6 +62,16 @@ fn miss_person(life: &mut Life) -> Result<(), Fault> {
             let conditions = life.look("status")?.value["conditions"].to_string();
             Check::Status.require(conditions.contains("lost-redundancy"), "it does not warn of a lost row")
         })?;
+        // The next suspension has to warn nevertheless.
+        life.soon(|| {
+            let is_accepted = life.keymesh("ann").run(["status", "--accept-losses"])?.succeeded();
+            let status = life.look("status")?;
+            let all_answer = status.list("/nodes")?.iter().all(|node| node["error"].is_null());
+            let warns = status.value["conditions"].to_string().contains("lost-redundancy");
+            let what =
+                format!("all nodes answer: {all_answer}, the loss is accepted: {is_accepted}, it warns: {warns}");
+            Check::Status.require(is_accepted == all_answer && warns != is_accepted, what)
+        })?;
         for person in signers.iter().filter(|person| **person != lost) {
             expect(life, loss, "no")?;
             life.must(person, &format!("admin restore {lost} {option}"))?;
