@@ -18,6 +18,7 @@ mod run;
 mod sharing;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -87,12 +88,18 @@ impl Backups {
     }
 
     /// Returns true if a destination with this recipient has everything that the node had stored at the first call for a version.
-    pub(crate) fn confirms(&self, recipient: &BlobHash, version: (KeyId, VersionId)) -> bool {
+    /// `opens_without` returns true if the version can be recovered without the ciphertexts that a destination has skipped.
+    pub(crate) fn confirms(
+        &self,
+        recipient: &BlobHash,
+        version: (KeyId, VersionId),
+        opens_without: impl Fn(&BTreeSet<BlobHash>) -> bool,
+    ) -> bool {
         let confirming = self.destinations.iter().filter(|destination| {
             let position = destination.queue.position();
-            let Outcome { reach, stored, .. } = *destination.outcome();
+            let Outcome { reach, stored, skipped, .. } = destination.outcome().clone();
             let needed = destination.confirmations().needed_position(recipient, version, position);
-            needed.is_some_and(|needed| reach.is_some() && stored >= needed)
+            needed.is_some_and(|needed| reach.is_some() && stored >= needed) && opens_without(&skipped)
         });
         // Each destination has to note the call.
         confirming.count() > 0
@@ -128,6 +135,8 @@ struct Outcome {
     reach: Option<WallTime>,
     /// The position of the queue up to which that segment completes the run.
     stored: u64,
+    /// The ciphertexts that the run lacks up to that segment.
+    skipped: Arc<BTreeSet<BlobHash>>,
     failing_since: Option<Instant>,
     /// The last error, even if later writes have succeeded.
     error: Option<BucketError>,

@@ -4,6 +4,7 @@
 //! A node stores no position, because it would be wrong after a rolled-back disk, a lost queue or a clone. So each
 //! start writes a whole base, and nodes need no right to read their bucket.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::vec;
@@ -13,7 +14,7 @@ use keymesh_wire::backup::segment::Entry;
 use keymesh_wire::ids::{BlobHash, DocumentId, StatementId};
 use keymesh_wire::time::WallTime;
 
-use super::queue::{Item, Overflow, Queue};
+use super::queue::{Item, MAX_ITEMS, Overflow, Queue};
 use crate::disk::error::DiskError;
 use crate::disk::{Ciphertexts, RedbStore, Store as _};
 
@@ -67,6 +68,8 @@ pub(super) struct Base {
     ciphertexts: Vec<(DocumentId, Vec<BlobHash>)>,
     /// True if a statement could not be read. The run continues, because a new one would fail in the same way.
     has_gap: bool,
+    /// The ciphertexts that were erased or unreadable at their turn. More than [`MAX_ITEMS`] count as a gap.
+    pub skipped: Arc<BTreeSet<BlobHash>>,
 }
 
 impl Base {
@@ -74,7 +77,13 @@ impl Base {
     pub(super) fn begin(data: &NodeData, queue: &Queue) -> Result<Self, DiskError> {
         queue.restart();
         let ciphertexts = data.ciphertexts.hashes()?.into_iter().collect();
-        Ok(Self { page: Vec::new().into_iter(), next_page: Some(Bound::Unbounded), ciphertexts, has_gap: false })
+        Ok(Self {
+            page: Vec::new().into_iter(),
+            next_page: Some(Bound::Unbounded),
+            ciphertexts,
+            has_gap: false,
+            skipped: Arc::default(),
+        })
     }
 
     /// Returns the content of the next segment. `now` must be from before the call.
@@ -99,6 +108,14 @@ impl Base {
                 }
                 None
             });
+            if let Item::Ciphertext(_, hash) = item {
+                match entry {
+                    Some(_) if self.skipped.contains(&hash) => _ = Arc::make_mut(&mut self.skipped).remove(&hash),
+                    Some(_) => {}
+                    None if self.skipped.len() < MAX_ITEMS => _ = Arc::make_mut(&mut self.skipped).insert(hash),
+                    None => self.has_gap = true,
+                }
+            }
             size += entry.as_ref().map_or(0, Entry::size);
             entries.extend(entry);
         }

@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use keymesh_client::holder::{HolderCard, HolderSecret};
@@ -107,6 +108,21 @@ fn the_directory_of_a_node_is_read_without_its_lock() {
     assert_eq!(found, expected[1..]);
 }
 
+#[test]
+fn a_bad_sector_hides_only_the_objects_in_it() {
+    let (disk, mut found) = (Disk::new(), Vec::new());
+    disk.statement(b"statement");
+    (1..=20).for_each(|number| _ = disk.ciphertext(&[number; 400]));
+    let without_first_page = |file: &fs::File, offset, len| {
+        let mut bytes = vec![0; len];
+        let read = file.read_at(&mut bytes, offset)?;
+        if offset == 0 { Err(std::io::Error::other("bad sector")) } else { Ok(bytes[..read].to_vec()) }
+    };
+    let read = remains::read_with(&disk.folder.path().join("data"), without_first_page, |entry| found.push(entry));
+    assert!(read.is_err() && found.contains(&Entry::Statement(b"statement".to_vec())));
+    assert_eq!([1, 20].map(|number| found.contains(&Entry::Ciphertext(vec![number; 400]))), [false, true]);
+}
+
 /// An audit log with three records.
 struct ThreeRecords;
 
@@ -169,21 +185,33 @@ async fn only_an_acknowledged_segment_for_the_right_recipient_confirms_a_version
         Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
     );
     until("a failure", || backups.destinations[0].outcome().failing_since.is_some()).await;
-    assert!(!backups.confirms(&recipient, version(1)), "there is no base");
+    assert!(!backups.confirms(&recipient, version(1), BTreeSet::is_empty), "there is no base");
     fs::create_dir(folder.join("backups")).expect("created");
-    until("a confirmation", || backups.confirms(&recipient, version(1))).await;
-    assert!(!backups.confirms(&BlobHash::of(b"other"), version(1)) && !backups.writes_to(&BlobHash::of(b"other")));
+    until("a confirmation", || backups.confirms(&recipient, version(1), BTreeSet::is_empty)).await;
+    assert!(
+        !backups.confirms(&BlobHash::of(b"other"), version(1), BTreeSet::is_empty)
+            && !backups.writes_to(&BlobHash::of(b"other"))
+    );
 
     backups.note(&[disk.ciphertext(b"second")]);
-    assert!(backups.confirms(&recipient, version(1)) && !backups.confirms(&recipient, version(2)));
+    assert!(
+        backups.confirms(&recipient, version(1), BTreeSet::is_empty)
+            && !backups.confirms(&recipient, version(2), BTreeSet::is_empty)
+    );
     // The node stays busy.
     until("the second version", || {
         backups.note(&[disk.statement(b"other")]);
-        backups.confirms(&recipient, version(2))
+        backups.confirms(&recipient, version(2), BTreeSet::is_empty)
     })
     .await;
     let all = segments(&folder.join("backups"), &secret);
     assert!(all.iter().any(|(_, entries)| entries.contains(&Entry::Ciphertext(b"second".to_vec()))));
+
+    backups.note(&[Item::Ciphertext(DOCUMENT, BlobHash::of(b"unreadable"))]);
+    until("a version that does not need it", || backups.confirms(&recipient, version(3), |_| true)).await;
+    backups.note(&[disk.ciphertext(b"unreadable")]);
+    assert!(!backups.confirms(&recipient, version(3), BTreeSet::is_empty), "only the node has it again");
+    until("the repaired ciphertext", || backups.confirms(&recipient, version(3), BTreeSet::is_empty)).await;
     task.abort();
 }
 

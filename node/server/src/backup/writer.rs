@@ -169,6 +169,7 @@ impl Writer {
                 if content.reach.is_some() {
                     let mut outcome = self.target.destination.outcome();
                     (outcome.reach, outcome.stored) = (content.reach, position);
+                    outcome.skipped = state.base.skipped.clone();
                 }
             }
             let has_base = limit < u64::MAX;

@@ -19,7 +19,7 @@ use super::redb_store::{self, RedbStore, StoreOptions};
 use super::store::{Batch, Family, Record, Store, statement_of_key};
 
 /// redb's page size: every page starts at a multiple of it.
-const PAGE: usize = 4096;
+pub(super) const PAGE: usize = 4096;
 /// Maximum size of a page that is read, far more than a page with the longest statement.
 const MAX_PAGE_BYTES: usize = 4 << 20;
 /// The first byte of a leaf page.
@@ -30,17 +30,22 @@ const BATCH_SIZE: usize = 4096;
 /// Returns every intact statement in `dir/store.redb`, by key.
 pub(super) fn read(dir: &Path) -> Result<Vec<Record>, DiskError> {
     let path = redb_store::path(dir);
-    let found = File::open(&path).and_then(|file| scan(&file)).map_err(DiskError::io(&path, "reading"))?;
+    let found = File::open(&path)
+        .and_then(|file| scan(file.metadata()?.len(), |offset, len| read_at(&file, offset, len)))
+        .map_err(DiskError::io(&path, "reading"))?;
     Ok(found.into_iter().map(|(key, value)| Record { key, value }).collect())
 }
 
-fn scan(file: &File) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
+/// Returns the intact statements in a store of this length, by key. `read` gets an offset and a length.
+pub(super) fn scan(
+    len: u64,
+    mut read: impl FnMut(u64, usize) -> io::Result<Vec<u8>>,
+) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let mut found = BTreeMap::new();
-    let len = file.metadata()?.len();
     for offset in (0..len).step_by(PAGE) {
-        let mut page = read_at(file, offset, PAGE)?;
+        let mut page = read(offset, PAGE)?;
         match layout(&page).and_then(|(_, keys)| number(&page, keys - 4)) {
-            Some(end) if (PAGE..=MAX_PAGE_BYTES).contains(&end) => page = read_at(file, offset, end)?,
+            Some(end) if (PAGE..=MAX_PAGE_BYTES).contains(&end) => page = read(offset, end)?,
             Some(_) => {}
             None => continue,
         }
@@ -55,7 +60,7 @@ fn scan(file: &File) -> io::Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     Ok(found)
 }
 
-fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+pub(super) fn read_at(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; len];
     let mut read = 0;
     while read < len {
