@@ -34,7 +34,7 @@ pub enum ClientError {
     Membership { address: SocketAddr, source: MembershipError },
     /// The node's members do not follow from those that this machine remembers.
     #[error(
-        "{address}: {source}; nothing was sent to it. If the mesh was restored from a backup, remove {file}",
+        "{address}: {source}; nothing was sent to it. If all nodes were restored from a backup or from copies, remove {file}",
         file = file.display()
     )]
     Roster { address: SocketAddr, node: NodeId, source: RosterError, file: PathBuf },

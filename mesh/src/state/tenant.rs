@@ -541,10 +541,11 @@ impl TenantState {
     /// Returns the ciphertexts of the destroyed keys whose erasure is after the last block. A backup needs them, because the admins
     /// may still cancel the destruction.
     pub fn revocable_blobs(&self) -> BTreeSet<BlobHash> {
-        let waits = |key: &&Arc<Key>| key.erase_after.is_some_and(|after| after > self.last_block);
+        let waits = |key: &Key| key.erase_after.is_some_and(|after| after > self.last_block);
         let mut blobs = BTreeSet::new();
-        for key in self.destroyed().map(|(_, key)| key).filter(waits) {
+        for (id, key) in self.destroyed().filter(|(_, key)| waits(key)) {
             blobs.extend(key.kept_attributes());
+            blobs.extend(self.header_copies_of(*id, None).filter_map(|copy| copy.ciphertext));
             for version in key.versions.iter().map(|version| &version.wrapped) {
                 let leased = self.to_lease(&version.sealed_to(key.keyring));
                 let generation = self.keyrings.get(&key.keyring).and_then(|keyring| keyring.generation(&leased));

@@ -66,6 +66,7 @@ fn continuous_backup() -> String {
             sleep 1
         done
         keymesh status | grep 'continuous backups'
+        keymesh backup require ann.holder 2>&1 | grep 'new disks wait for a backup AT ONCE'
         {}"#,
         commands.join("\n").replace("/mnt/backups", "continuous")
     )
@@ -112,8 +113,10 @@ fn a_disk_a_node_and_several_custodians_are_replaced_as_written() {
         &[
             mesh,
             after("crash n5; rm -r n5/data; machine=n5", "One disk"),
-            // The node runs in the background instead of as the service.
-            after("crash n5; rm -r n5", REPLACE_A_NODE).replace("--service\nsystemctl start keymesh", "2> n6.log &"),
+            // The node runs in the background instead of as the service, and this mesh has no machine to update.
+            after("crash n5; rm -r n5", REPLACE_A_NODE)
+                .replace("--service\nsystemctl start keymesh", "2> n6.log &")
+                .replace("\nkeymesh-agent ", "\n# "),
             // These changes wait for a block, after which n6 votes instead of n5.
             "keymesh mesh voters --auto; keymesh tenant set --endorsements 1".to_owned(),
             after("crash n4 n5; rm -r n4 n5", "Several custodians").replace("n5", "n6"),
@@ -207,6 +210,7 @@ fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_n
             restored_nodes("all.backup"),
             format!("{activate}; keymesh backup resubmit; keymesh key show late"),
             case("Recover a root").join("\n"),
+            "keymesh restore r?/invite.json --yes | grep 'everything else that'".to_owned(),
         ]
         .join("\n"),
     );
@@ -238,7 +242,10 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
             "keymesh root status > roots; grep LOST roots",
             "keymesh why join:late > why || true; grep 'never open' why; if grep 'join file' why; then exit 1; fi",
             "keymesh status | tee status; if grep 'finish the restore' status; then exit 1; fi",
-            "keymesh tenant create next; keymesh --tenant next root create; keymesh --tenant next key create data",
+            "keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 2> n4.log &",
+            "keymesh node add n4/invite.json; keymesh tenant create next",
+            "keymesh --tenant next root create --custodians r1 r2 r3 --threshold 2; keymesh --tenant next root status --wait",
+            "keymesh --tenant next key create data; keymesh --tenant next tenant displace n4; keymesh node remove n4",
             "keymesh --tenant acme restore r?/invite.json 2>&1 | tee again; if grep 'tenant next' again; then exit 1; fi",
         ]
         .join("\n"),
@@ -309,10 +316,46 @@ fn one_restore_recovers_the_roots_of_all_tenants_of_a_person() {
                 for name in dan eve; do keymesh holder open $request --holder $name.holder-key; done
             done",
             "keymesh restore r?/invite.json --yes",
+            "merge() { keymesh backup merge night.backup --holder safe.holder-key \"$@\" 2>&1; }",
+            "merge --out old.backup --offline | grep 'none of the nodes in your context: r1, r2 and r3'",
+            "merge --out new.backup > merged; if grep 'none of the nodes' merged; then exit 1; fi",
         ]
         .join("\n"),
     );
     assert!(said.contains("everything that your key may read is restored"), "{said}");
+}
+
+#[test]
+fn a_machine_that_knows_later_operators_follows_a_restore_and_gets_the_header_of_a_saved_key() {
+    const LOSS: &str = r#"
+        agent() { keymesh-agent --config db-1/agent.toml "$@"; }
+        for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done
+        keymesh root holders dan.holder eve.holder --threshold 2; keymesh root drill
+        keymesh machine add db-1 --key default/keys/saved; agent join db-1.join --disk db-1/saved.img
+        keymesh key destroy saved --yes
+        for name in bob cem fay; do keymesh person new $name --out $name.key; done
+        add() { keymesh admin add --mesh $1=$1.key "${@:2}"; }
+        add bob; add cem; add cem --as bob.key
+        keymesh backup create night.backup --to safe.holder
+        agent volume unlock --file db-1/data.img --test; cp db-1/agent.roster before
+        add fay; add fay --as bob.key
+        for _ in {1..60}; do
+            agent volume unlock --file db-1/data.img --test
+            cmp -s before db-1/agent.roster || break
+            sleep 1
+        done
+        crash n1 n2 n3"#;
+    // The nodes need two of three operators, and the machine three of four.
+    const RESTORE: &str = r#"
+        restore() { keymesh restore r?/invite.json --yes --waive fay "$@"; }
+        for signer in '' '--as bob.key' '--as cem.key' ''; do restore $signer || true; done
+        for name in dan eve; do keymesh holder open recover-*.request --holder $name.holder-key; done
+        restore; keymesh key resume saved
+        keymesh agent config --key default/keys/saved --metadata 127.0.0.1:1 --out db-1/agent.toml
+        agent volume unlock --file db-1/data.img --test
+        uuid=$(cryptsetup luksUUID db-1/saved.img); dd if=/dev/zero of=db-1/saved.img bs=1M count=2 conv=notrunc
+        agent volume header restore --file db-1/saved.img --key default/keys/saved --uuid $uuid"#;
+    manual::run(167, &[&quickstart(), LOSS, &restored_nodes("night.backup"), RESTORE].join("\n"));
 }
 
 #[test]

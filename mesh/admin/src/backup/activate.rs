@@ -19,7 +19,7 @@ use keymesh_wire::quorum::majority;
 use keymesh_wire::statement::CheckedStatement;
 
 use super::lessees::{note_nodes_without_leases, without_leases};
-use super::previous_nodes::{ensure_lost, ensure_no_newer_keys};
+use super::previous_nodes::{ensure_lost, ensure_no_newer_keys, unknown_to};
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::impact::permanent_effect;
@@ -88,7 +88,8 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
     let is_operator = state.admins.contains_key(&signer.principal());
     unrecoverable.iter().for_each(|root| env.warn(WarningKind::LossOfKeys, root.loss()));
     upgraded.values().for_each(|upgrade| env.progress(format_args!("NOTE: {upgrade}")));
-    let unread = if unrestored.is_empty() { Vec::new() } else { super::destinations::noted_unread(env) };
+    let mut unread = if unrestored.is_empty() { Vec::new() } else { super::destinations::noted_unread(env) };
+    unread.extend(unknown_to(env, &held.document, &cards));
     unread.iter().for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
     let is_asked = !lost.is_empty() || !upgraded.is_empty() || !unread.is_empty();
     let impact = if is_asked { [lost, vec![NOT_A_TEST.to_owned()]].concat() } else { Vec::new() };
@@ -218,11 +219,13 @@ fn prospects(
 /// Returns true if a tenant was created after the mesh's last restore. Its time alone could be wrong.
 fn is_newer_than_restore(tenant: &Document, mesh: &FetchedDocument) -> bool {
     let genesis = &tenant.graph().entries()[0].statement;
-    let Some(Body::TenantGenesis(first)) = genesis.body() else { return false };
+    let Some(nodes) = tenant.tenant().map(|tenant| &tenant.nodes) else { return false };
     let statements = mesh.document.graph().entries().iter().map(|entry| &entry.statement);
     let mut restores = statements.filter(|one| matches!(one.body(), Some(Body::Restore(_))));
     restores.all(|restore| restore.time() < genesis.time())
-        && first.nodes.iter().all(|placed| mesh.mesh().nodes.contains_key(&placed.node))
+        && tenant.followed_restores().next().is_none()
+        && nodes.keys().any(|node| mesh.mesh().nodes.contains_key(node))
+        && nodes.keys().all(|node| !mesh.document.blocks().restores().left_behind().contains(node))
 }
 
 /// Describes the restore of a document, if `me` has to sign it. That happens later, because the document is read again first.
@@ -285,12 +288,12 @@ fn continue_on(
     }
 }
 
-/// Returns a tenant's last restore, if `me` is an active admin from its backup and has not signed it.
+/// Returns a document's last restore, if `me` is an active admin from its backup and has not signed it.
 fn unsigned_restore(document: &Document, me: &PrincipalId) -> Option<StatementId> {
     let (graph, restore) = (document.graph(), document.followed_restores().last()?);
     let (authority, index) = (document.authority(), graph.index(&restore)?);
     let mut signatures = authority.endorsements_of(index).chain([index]);
-    let may_sign = !document.tenant()?.admins.get(me)?.suspended && document.blocks().restores().admins().contains(me);
+    let may_sign = authority.active_admins().contains(me) && document.blocks().restores().admins().contains(me);
     (may_sign && signatures.all(|one| graph.entries()[one].statement.author() != *me)).then_some(restore)
 }
 

@@ -27,7 +27,7 @@ use super::history::{Folded, History};
 use super::segments::{Objects, SegmentReader};
 use super::snapshot;
 use super::union::Union;
-use super::{audit_records, cutoff, destinations};
+use super::{audit_records, cutoff, destinations, previous_nodes};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
 use crate::report::merged::{CheckedMerge, MergeReport, SourceReport};
@@ -118,6 +118,7 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
     if union.destinations.has_lists() || !merge.sources.iter().all(|source| matches!(source, Source::Segments(_))) {
         warnings.extend(unread.iter().cloned());
     }
+    warnings.extend(history.documents.first().and_then(|mesh| previous_nodes::unknown_to(env, &mesh.document, &[])));
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());
     failures.extend(incomplete(&history));

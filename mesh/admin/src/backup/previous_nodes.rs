@@ -14,7 +14,7 @@ use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::tenant::KeyVersion;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::Status;
-use keymesh_wire::body::{CommitteeSpec, KeyState, NodeCard};
+use keymesh_wire::body::{Body, CommitteeSpec, KeyState, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 
 use crate::error::AdminError;
@@ -129,6 +129,26 @@ fn newer_keys(theirs: &TenantState, ours: Option<&TenantState>) -> Vec<String> {
     let usable = theirs.keys.iter().filter(|(_, key)| key.state < KeyState::Deactivated);
     let newer = usable.filter(|(id, key)| !key.versions.iter().all(|version| is_known(*id, version)));
     newer.map(|(id, _)| key_path(theirs, id)).collect()
+}
+
+/// Returns a warning if the `mesh` in a backup knows none of the context's nodes, and these are not the `new` ones. Such a backup is
+/// usually older than the last restore. It is no error, because an abandoned attempt also leaves its nodes in the context.
+pub(super) fn unknown_to(env: &Env, mesh: &Document, new: &[NodeCard]) -> Option<String> {
+    let admitted = mesh.graph().entries().iter().filter_map(|entry| match entry.statement.body() {
+        Some(Body::AdmitNode(card)) => Some(card),
+        _ => None,
+    });
+    let known: BTreeSet<NodeId> = admitted.chain(new).map(|card| card.node).collect();
+    let own = &env.context.nodes;
+    if own.is_empty() || own.iter().any(|one| known.contains(&one.node)) {
+        return None;
+    }
+    let names: BTreeSet<String> = own.iter().map(|one| printable(&one.name)).collect();
+    Some(format!(
+        "the backup knows none of the nodes in your context: {}. If the mesh has run on them, as after an earlier restore, the \
+         backup lacks all keys and changes since then; merge their backups, too",
+        list_words(&Vec::from_iter(names))
+    ))
 }
 
 /// Returns the names of the nodes that a restore replaced, and that still act as members.

@@ -205,7 +205,8 @@ impl Render for RestoreReport {
         }
         lines.extend(self.roots.iter().map(RootProgress::next_step));
         if self.is_done() {
-            let what = if self.roots.is_empty() { "everything" } else { "everything else" };
+            let is_all = self.roots.is_empty() && !resubmitted.lacks_decisions();
+            let what = if is_all { "everything" } else { "everything else" };
             lines.push(format!(
                 "{what} that your key may read is restored. Machines and gateways follow if the nodes' names or addresses stayed. \
                  Next: see \"After a restore\" in recovery.md"

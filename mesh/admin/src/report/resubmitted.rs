@@ -130,6 +130,11 @@ impl ResubmittedDenials {
 }
 
 impl ResubmitReport {
+    /// Returns true if the report names decisions that have not returned.
+    pub(super) fn lacks_decisions(&self) -> bool {
+        self.is_bad() || self.documents.iter().any(|one| one.waiting > 0 || !one.lost_rules.is_empty())
+    }
+
     /// Returns true if something was signed, is missing, or could not be checked.
     pub(super) fn has_news(&self) -> bool {
         !self.documents.is_empty() || !self.unread.is_empty() || !self.unchecked.is_empty()

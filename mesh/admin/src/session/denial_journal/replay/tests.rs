@@ -392,6 +392,15 @@ fn equal_proposals_with_distant_times_stay_separate() {
     past.time += 60_000;
     past.decide(&["bob"], &fleet(1));
     assert_eq!(past.result_in_turn(hourly), 9);
+
+    for order in [["ann", "bob"], ["bob", "ann"]] {
+        let mut tenant = TestDocument { document: past.backup.clone() };
+        past.replay_to_the_end(&mut tenant, &order);
+        let waiting = past.journal("bob").pending_twins(&tenant.document).waiting;
+        tenant.sign_at("ann", LATER, &Body::Endorse(*waiting.first().expect("the command reports it")));
+        tenant.make_block();
+        assert_eq!(hourly(tenant.state()), 1, "the advice to decide by hand is enough");
+    }
 }
 
 #[test]
