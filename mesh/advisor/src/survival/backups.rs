@@ -7,14 +7,17 @@ use keymesh_wire::ids::NodeId;
 use super::{Observations, Reserves, Survives, Verdict};
 use crate::conditions::BackupProgress;
 
+/// The number of lessees from which an agent needs a leased key for a new key slot, unless the tenant has only one.
+const AGREEING_LESSEES: usize = 2;
+
 impl Reserves {
-    /// Returns true if too few custodians write the backup that new disks wait for.
+    /// Returns true if too few nodes write the backup that new disks wait for.
     pub fn do_new_disks_wait(&self, seen: &Observations) -> bool {
         self.lacks_confirmations(seen, |_, destinations| destinations > 0)
     }
 
-    /// Returns true if too few custodians confirm a required backup. `confirms` gets a custodian and the number of its usable
-    /// destinations. A custodian whose backups are unknown has any number.
+    /// Returns true if too few nodes confirm a required backup: custodians for quorum keys, or lessees for leased ones. `confirms` gets
+    /// a node and the number of its usable destinations. A node whose backups are unknown has any number.
     pub(super) fn lacks_confirmations(&self, seen: &Observations, confirms: impl Fn(&NodeId, usize) -> bool) -> bool {
         let Some(required) = &self.required_backup else { return false };
         let is_usable = |backup: &&BackupProgress| {
@@ -25,8 +28,13 @@ impl Reserves {
         let mut committees = self.roots.iter().filter(|root| !root.is_retired).flat_map(|root| {
             root.committees.get(usize::from(required.committee)).map_or(&root.committees[..], std::slice::from_ref)
         });
-        committees
-            .any(|one| one.members.iter().filter(|node| confirms(node, usable(node))).count() < one.quorum().to_open())
+        let confirming = |nodes: &[NodeId]| nodes.iter().filter(|node| confirms(node, usable(node))).count();
+        let lessees = Vec::from_iter(self.nodes.iter().filter(|(_, member)| member.is_lessee).map(|(node, _)| *node));
+        let lacks_lessees = confirming(&lessees) < lessees.len().min(AGREEING_LESSEES);
+        if self.leases_all_keys {
+            return lacks_lessees;
+        }
+        self.has_leased_keys && lacks_lessees || committees.any(|one| confirming(&one.members) < one.quorum().to_open())
     }
 
     pub(super) fn without_destination(&self, seen: &Observations) -> Verdict {
@@ -39,8 +47,7 @@ impl Reserves {
             Some(1) => self.unless_unknown(seen, "only one destination has a current backup"),
             Some(_) if self.lacks_confirmations(seen, |_, destinations| destinations > 1) => (
                 Survives::Partly,
-                "new disks may wait, because too few custodians write the required backup to two destinations"
-                    .to_owned(),
+                "new disks may wait, because too few nodes write the required backup to two destinations".to_owned(),
             ),
             Some(most) => {
                 let nodes = writers.iter().filter(|backups| backups.len() == most).count();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::tenant::{Admin, Root};
 use keymesh_mesh::state::{DocumentState, MeshState, TenantState};
-use keymesh_wire::body::{BackupRequirement, Body, CommitteeSpec};
+use keymesh_wire::body::{BackupRequirement, Body, CommitteeSpec, CustodyClass};
 use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::limits::VOTERS;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,9 @@ pub struct Reserves {
     pub(super) voters: BTreeSet<NodeId>,
     pub(super) roots: Vec<RootReserves>,
     pub(super) has_leased_keys: bool,
+    /// True if it has keyrings, and all are leased.
+    #[serde(default)]
+    pub(super) leases_all_keys: bool,
     pub(super) has_backup_file: bool,
     pub(super) required_backup: Option<BackupRequirement>,
 }
@@ -106,6 +109,7 @@ impl Reserves {
             voters: mesh.voters.clone(),
             roots: Vec::new(),
             has_leased_keys: false,
+            leases_all_keys: false,
             has_backup_file: mesh.backup.is_some(),
             required_backup: None,
         }
@@ -127,6 +131,8 @@ impl Reserves {
             voters: BTreeSet::new(),
             roots: roots.map(|root| RootReserves::of(tenant, root, around)).collect(),
             has_leased_keys: has_leased_keys(tenant),
+            leases_all_keys: !tenant.keyrings.is_empty()
+                && tenant.keyrings.values().all(|keyring| keyring.class != CustodyClass::Quorum),
             has_backup_file: tenant.backup.is_some(),
             required_backup: tenant.required_backup.clone(),
         }

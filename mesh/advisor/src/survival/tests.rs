@@ -130,6 +130,7 @@ fn only_current_backups_count_and_unknown_ones_are_not_denied() {
 fn a_required_backup_makes_new_disks_depend_on_its_writers() {
     let required = serde_json::from_value(json!({"committee": 0, "name": "safe", "recipient": blob("safe")}));
     let (mut tenant, require) = (tenant(&NODES), [Body::RequireBackup(required.expect("a requirement"))]);
+    tenant.leases_all_keys = false;
     assert_eq!(lost(&tenant, &require, &backing_up(&[2; 5], &["safe"])), []);
     let few = backing_up(&[2, 2, 1, 0, 0], &["safe"]);
     assert_eq!(lost(&tenant, &require, &few), [(Loss::Node, Partly), (Loss::Destination, Partly)]);
@@ -155,4 +156,22 @@ fn the_rows_about_backups_count_the_nodes_that_claim_them() {
             assert!(reason.ends_with(source), "{reason}");
         }
     }
+}
+
+#[test]
+fn new_disks_with_leased_keys_wait_for_lessees_instead_of_custodians() {
+    let required = serde_json::from_value(json!({"committee": 0, "name": "safe", "recipient": blob("safe")}));
+    let mut tenant = tenant(&NODES);
+    tenant.apply(&Body::RequireBackup(required.expect("a requirement")));
+    let mut wait = |lessees: &[&str], writers: [usize; 5]| {
+        for (node, member) in &mut tenant.nodes {
+            member.is_lessee = lessees.iter().any(|name| who(name) == *node);
+        }
+        tenant.do_new_disks_wait(&backing_up(&writers, &["safe"]))
+    };
+    let (two, one) = (&NODES[..2], &NODES[..1]);
+    assert_eq!(
+        [wait(two, [1, 1, 0, 0, 0]), wait(two, [0, 1, 1, 1, 1]), wait(one, [1, 0, 0, 0, 0])],
+        [false, true, false]
+    );
 }
