@@ -24,6 +24,12 @@ use crate::commands::report::{CommandResult, Report, texts};
 /// Polling interval for the mount.
 const INTERVAL: Duration = Duration::from_millis(250);
 
+/// Returns true if two declarations have the same name for their disks, or two names of one attached device.
+fn is_same_disk(one: &Declaration, other: &Declaration) -> bool {
+    let device = |declared: &Declaration| declared.target().find().ok()??.device.canonicalize().ok();
+    one.disk == other.disk || device(one).is_some_and(|found| Some(found) == device(other))
+}
+
 /// Checks, before anything is written, that this machine can mount the disk as declared.
 pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
     let usage = |text: String| Err(Failure::new(Status::Usage, text));
@@ -43,7 +49,8 @@ pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
     let others = Declaration::all(common).into_iter().flatten();
     for other in others.filter(|other| other.mount != new.mount || other.disk != new.disk) {
         let forget = format!("to undo that, run `keymesh-agent disk forget {}`", other.mount);
-        if other.disk == new.disk || other.mount == new.mount && DiskState::of(&other).mounted {
+        let is_taken = if other.mount == new.mount { DiskState::of(&other).mounted } else { is_same_disk(&other, new) };
+        if is_taken {
             return usage(format!("{} is declared for {}; {forget}", other.disk, other.mount));
         }
         if other.mount != new.mount {

@@ -246,6 +246,7 @@ impl Template {
     /// Returns the disks as the agent names them.
     fn names(&self, fleet: &NewFleet) -> Result<Vec<(DiskName, &MountPoint)>, AdminError> {
         let mut all: Vec<(DiskName, &MountPoint)> = Vec::new();
+        let on_xen = |name: &DiskName| name.to_string().replace("aws:sd", "aws:xvd");
         for (text, mount) in &self.disks {
             let cloud = fleet.cloud.provider();
             let name = DiskName::in_template(cloud, text).map_err(|remedy| {
@@ -257,6 +258,12 @@ impl Template {
             for (other, its_mount) in &all {
                 if *other == name {
                     return Err(AdminError::usage(format!("{name} is named twice")).hint("give each disk one --mount"));
+                }
+                if on_xen(other) == on_xen(&name) {
+                    return Err(AdminError::usage(format!(
+                        "{other} and {name} are the same disk on some instance types"
+                    ))
+                    .hint("give each disk another letter"));
                 }
                 mount.ensure_apart_from(its_mount).map_err(AdminError::usage)?;
             }

@@ -139,6 +139,7 @@ fn disks_that_a_machine_would_refuse_are_refused_at_once() {
         (&[("/dev/nvme1n1", "/srv/a")][..], "does not name a data disk"),
         (&[("ephemeral0", "/srv/a")], "--temporary-disk"),
         (&[("sdf", "/srv/a"), ("/dev/sdf", "/srv/b")], "twice"),
+        (&[("sdf", "/srv/a"), ("/dev/xvdf", "/srv/b")], "the same disk"),
         (&[("sdf", "/srv/a"), ("sdg", "/srv/a/b")], "overlap"),
     ] {
         let error = template(disks).user_data(&aws(), JOIN_FILE).expect_err(cause).to_string();
