@@ -50,9 +50,17 @@ pub(crate) fn checks(env: &Env, document: &Document, doors: &[Door], proposals: 
         .checks_of(proposals)
 }
 
-/// Returns the number of machines that the busiest node reports; use it only to tell the user to look. Also returns the erasures of
-/// keys that machines ask for.
-pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<(usize, Vec<WantedErasure>), AdminError> {
+/// The nodes' unverified news of disks. Use it only to tell the user to look.
+pub(crate) struct Reported {
+    /// The number of machines that wait for a decision at the busiest node.
+    pub requests: usize,
+    /// The erasures of keys that machines ask for.
+    pub erasures: Vec<WantedErasure>,
+    /// The machines that refuse to format a disk.
+    pub unformatted: BTreeSet<String>,
+}
+
+pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<Reported, AdminError> {
     let answers = ask(env, part.tenant(), part.doors(), "").unwrap_or_default();
     let keys: BTreeSet<KeyId> =
         answers.values().flat_map(|one| one.doomed.keys().chain(&one.needed)).copied().collect();
@@ -68,7 +76,11 @@ pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<(usize, Ve
         let owners = unclaimed.filter_map(|key| part.tenant().loaded_keys().get(key)?.owner.as_ref());
         agents.collect::<BTreeSet<_>>().len() + owners.collect::<BTreeSet<_>>().len()
     };
-    Ok((answers.values().map(count).max().unwrap_or(0), WantedErasure::all(part.tenant(), &answers, env.now())))
+    Ok(Reported {
+        requests: answers.values().map(count).max().unwrap_or(0),
+        erasures: WantedErasure::all(part.tenant(), &answers, env.now()),
+        unformatted: answers.into_values().flat_map(|answer| answer.unformatted).collect(),
+    })
 }
 
 /// Returns the keys that a machine has lost by its fleet's rule according to any node, with their present owners.

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use keymesh_advisor::conditions::list::{CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, WAITING_DISKS};
+use keymesh_advisor::conditions::list::{
+    CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, UNFORMATTED_DISKS, WAITING_DISKS,
+};
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::list::Proposal;
@@ -257,8 +259,11 @@ fn examine(
 
 /// Says whether machines get their keys, also for new disks.
 fn answer(releases: &[(String, Releases)], conditions: &[ConditionReport]) -> String {
-    let waiting = conditions.iter().filter(|one| one.code == WAITING_DISKS);
-    let waiting = waiting.map(|one| format!("; new disks of {} wait for a backup", one.subject));
+    let waiting = conditions.iter().filter_map(|one| match one.code.as_str() {
+        WAITING_DISKS => Some(format!("; new disks of {} wait for a backup", one.subject)),
+        UNFORMATTED_DISKS => Some(format!("; disks of {} are not formatted", one.subject)),
+        _ => None,
+    });
     conditions::answer(releases) + &String::from_iter(waiting)
 }
 
@@ -425,7 +430,8 @@ impl CheckedTenant {
         if reserves.do_new_disks_wait(&reports::observations(nodes)) {
             findings.extend(Finding::about(state.assume_loaded(), WAITING_DISKS, String::new()));
         }
-        let (disks, erasures) = disk::reported(env, &mut part)?;
+        let disk::Reported { requests: disks, erasures, unformatted } = disk::reported(env, &mut part)?;
+        findings.extend(conditions::of_unformatted_disks(state.id(), &unformatted));
         Ok(Self {
             disks,
             erasures,

@@ -350,6 +350,17 @@ pub fn of_lessees(tenant: &TenantState, around: &Surroundings) -> Option<Finding
     Finding::about(tenant, list::NO_LESSEE, custody::missing_lessees(tenant, around)?)
 }
 
+/// Returns the condition of a tenant in which these machines refuse to format a disk.
+#[doc(hidden)]
+pub fn of_unformatted_disks(tenant: TenantId, machines: &BTreeSet<String>) -> Option<Finding> {
+    let details = tenant::some_of(machines.iter().cloned().collect())?;
+    Some(Finding {
+        condition: Condition::with_code(list::UNFORMATTED_DISKS)?,
+        subject: Subject::Tenant(tenant),
+        details,
+    })
+}
+
 /// Returns the conditions of tenants that have nearly used up a limit on a node.
 pub fn of_limits(status: &LimitStatus) -> Vec<Finding> {
     let of_tenant = |(tenant, limit): &(TenantId, Limit)| {

@@ -8,6 +8,7 @@
 //! | Could the rule give this key to this machine? | `claim` |
 //! | Who has asked, and when did each member last report? | `sightings` |
 //! | Which machines have only a copy? | `copies` |
+//! | Which machines refuse to format a disk? | `unformatted` |
 //! | Have enough custodians answered? | `tally` |
 //! | What does a request show about the use of its key? | `usage` |
 
@@ -15,11 +16,12 @@ mod claim;
 mod copies;
 mod sightings;
 mod tally;
+mod unformatted;
 mod usage;
 
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::{InstanceFacts, SignedMark, Transfer};
-use keymesh_wire::disks::{self, Awaited, Content, DiskAnswer, DiskReport, Wish};
+use keymesh_wire::disks::{self, Awaited, Content, DiskAnswer, DiskReport, FormatNotice, Wish};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::KeyId;
@@ -65,9 +67,13 @@ pub fn react(
     if let Some(machine) = &machine {
         note_member(sightings, state, &machine.facts, report, now);
     }
+    let notice = format_notice(state, report);
+    if let Some(notice) = notice {
+        sightings.note_format_notice(report, notice, now.boot);
+    }
     let reaction = match examine(state, report, applicant.as_ref(), now.wall) {
         Some(claim) => react_to_claim(sightings, (view, state), (report, &claim), may_vote, now),
-        None if machine.is_some() && report.claim().is_none() => Reaction::Answer(Verdict::Voted),
+        None if notice.is_some() || machine.is_some() && report.claim().is_none() => Reaction::Answer(Verdict::Voted),
         None => Reaction::Answer(no(None)),
     };
     let (facts, asked) = (machine.as_ref().map(|machine| &machine.facts).or(applicant.as_ref()), report.claim());
@@ -78,6 +84,12 @@ pub fn react(
         // The next claim gets the vote.
         (Some(needs), _) => Reaction::Report(needs, no(Some(Reason::AwaitsSilence))),
     }
+}
+
+/// Returns the notice in a report, if it is from an enrolled machine that is not revoked.
+#[doc(hidden)]
+pub fn format_notice(state: &TenantState, report: &DiskReport) -> Option<FormatNotice> {
+    FormatNotice::of(report).filter(|_| unformatted::instance(state, &report.agent).is_some())
 }
 
 fn no(hint: Option<Reason>) -> Verdict {

@@ -1,6 +1,6 @@
 //! The messages with which the machines of fleets report that they run, mark their disks, and ask for the keys of others' disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::body::{InstanceFacts, Owner, SignedMark, TenureId};
 use crate::codec::base64;
 use crate::envelope::{Signable, Verified};
-use crate::ids::{KeyId, PrincipalId, RequestId, TenantId};
+use crate::ids::{BlobHash, KeyId, PrincipalId, RequestId, TenantId};
 use crate::sign::{Identity, SIGNATURE_BYTES};
 use crate::suite::Suite;
 use crate::time::{Millis, WallTime};
@@ -90,6 +90,43 @@ pub enum Content {
     Mark(#[n(0)] Box<SignedMark>),
     #[n(2)]
     Claim(#[n(0)] DiskClaim),
+}
+
+/// A machine's notice that it refuses to format a declared disk, or no longer does. Machines outside of fleets send it, too.
+///
+/// It travels as a [`Content::Presence`] of two ids that no key has. So it is signed, and nodes that do not know it still forward it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FormatNotice {
+    /// The hash of the disk's name on the machine.
+    pub disk: BlobHash,
+    pub is_refused: bool,
+}
+
+impl FormatNotice {
+    const REFUSED: KeyId = KeyId::from_bytes(*b"keymesh format notice v1 refused");
+    const SETTLED: KeyId = KeyId::from_bytes(*b"keymesh format notice v1 settled");
+
+    pub fn refused(disk: &str) -> Self {
+        Self { disk: BlobHash::of(disk.as_bytes()), is_refused: true }
+    }
+
+    pub fn settled(disk: &str) -> Self {
+        Self { is_refused: false, ..Self::refused(disk) }
+    }
+
+    /// Returns the ids for the presence.
+    pub fn ids(&self) -> [KeyId; 2] {
+        [if self.is_refused { Self::REFUSED } else { Self::SETTLED }, KeyId::from_bytes(*self.disk.as_bytes())]
+    }
+
+    /// Returns the notice that a report is.
+    pub fn of(report: &DiskReport) -> Option<Self> {
+        let Content::Presence(ids) = &report.content else { return None };
+        let [kind, disk] = ids[..] else { return None };
+        let notice = Self { disk: BlobHash::from_bytes(*disk.as_bytes()), is_refused: kind == Self::REFUSED };
+        (notice.is_refused || kind == Self::SETTLED).then_some(notice)
+    }
 }
 
 /// Asks for the key of a disk that the machine has.
@@ -256,9 +293,13 @@ pub struct DiskRequests {
     /// True if the key in a [`PredecessorQuery`] has ever been lent.
     #[serde(default)]
     pub was_lent: bool,
+    /// The instances that refuse to format a declared disk.
+    #[serde(default)]
+    pub unformatted: BTreeSet<String>,
 }
 
 impl DiskRequests {
+    /// Returns true if nothing belongs in the inbox.
     pub fn is_empty(&self) -> bool {
         self.claims.is_empty() && self.applicants.is_empty() && self.needed.is_empty() && self.doomed.is_empty()
     }

@@ -54,6 +54,10 @@ pub(super) fn serve(common: &Common, volume: &str) -> CommandResult {
                     service.grow(&declared);
                 }
                 service.report(&state::is_mounted(&declared.mount));
+                // A restored header or another disk also ends a refusal.
+                if let Ok(history) = Settings::read(&common).and_then(|read| History::of(&read, &declared.target())) {
+                    history.withdraw_refusal(&declared.options(&common));
+                }
                 return Ok(Report::new("", json!({ "mount": declared.mount }), Vec::new()));
             }
             Ok(Progress::Waits(reason)) => {

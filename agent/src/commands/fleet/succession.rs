@@ -11,7 +11,7 @@ use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
 use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::{disk_secret, read_token};
-use keymesh_wire::disks::{Awaited, CLAIM_INTERVAL, DiskAnswer, Wish};
+use keymesh_wire::disks::{Awaited, CLAIM_INTERVAL, DiskAnswer, FormatNotice, Wish};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, TenantId};
 use keymesh_wire::reason::Reason;
@@ -78,6 +78,11 @@ pub(in crate::commands) fn has_rule(common: &Common) -> Result<bool, Failure> {
 pub(in crate::commands) fn owns(common: &Common, key: KeyId) -> Result<bool, Failure> {
     let Some(reporter) = Reporter::of_member(common) else { return Ok(false) };
     Ok(reporter.presence(&[key])?.is_some_and(|answer| answer.marks.contains_key(&key)))
+}
+
+/// Sends a notice for `keymesh status`. A failure is ignored, because a refusal is repeated, and expires otherwise.
+pub(in crate::commands) fn notify(common: &Common, notice: FormatNotice) {
+    let _ = Settings::read(common).and_then(Reporter::new).and_then(|reporter| reporter.presence(&notice.ids()));
 }
 
 /// Counts the machine's devices that have a volume with this key.

@@ -9,7 +9,7 @@ use keymesh_agent::device::Fill;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
-use keymesh_agent::volume::{NewVolume, first_use, read_token};
+use keymesh_agent::volume::{NewVolume, VolumeError, first_use, read_token};
 use keymesh_client::disks::MountPoint;
 use keymesh_wire::body::{OwnKey, Owner, launcher_of_fleet};
 use keymesh_wire::error::Code;
@@ -60,6 +60,10 @@ pub(super) fn prepare(common: &Common, file: &JoinFile, target: &Target, disk: &
                 let Some(waiting) = target.claim(common, &disk.device) else { return Err(failure) };
                 return Err(Failure { text: waiting.describe(), reason: Some(waiting.reason()), ..failure });
             }
+            // `join` has formatted this volume here, so it is not from another machine.
+            if settings.config.keys.values().any(|key| *key == token.key) {
+                return Err(failure);
+            }
             let machine = shell::word(instance(&settings, file)?);
             failure.text += &format!(
                 "\nIf the disk is from another machine, admins run: keymesh key assign {} {machine}",
@@ -97,6 +101,7 @@ impl NewDisk<'_> {
         let mut settings = Settings::read(self.common)?;
         let place = self.place(&settings)?;
         announce()?;
+        let history = History::of(&settings, self.target)?;
         let (wanted, got, own_path) = match &self.file.key {
             Some(key) => {
                 let wanted = self.file.wanted(key);
@@ -116,6 +121,7 @@ impl NewDisk<'_> {
         if self.target.purpose == Purpose::Volume {
             self.complete()?;
         }
+        history.withdraw_refusal(self.common);
         if let Some(name) = own_path {
             report.text = format!("generated {name}\n{}", report.text);
             report.json["key_path"] = name.into();
@@ -161,6 +167,9 @@ impl NewDisk<'_> {
         let may_have_moved = terms.erase != Some(Fill::Mixed) && succession::has_rule(self.common)?;
         terms.erase.take_if(|_| may_have_moved);
         NewVolume::prepare_with(&disk.device, target.size, terms).map_err(|unprepared| {
+            if self.waits_for_person(&unprepared.error, &cryptsetup) {
+                history.report_refusal(self.common);
+            }
             let key = file.key.as_ref().map_or_else(|| "KEY".to_owned(), |key| key.id.to_string());
             let mut failure = with_advice(unprepared.error, &cryptsetup, &key, Overwrite::Never);
             let can_be_new = unprepared.fill == Some(Fill::Random) && !is_reinstalled && !may_have_moved && !history.was_completed();
@@ -186,6 +195,14 @@ impl NewDisk<'_> {
             }
             failure
         })
+    }
+
+    /// Returns true if the service of a declared disk has refused its content. Other commands end, and show the error to their user.
+    fn waits_for_person(&self, error: &VolumeError, cryptsetup: &Cryptsetup) -> bool {
+        let is_service = self.declared.is_some() && self.target.purpose == Purpose::Mount;
+        let has_content = matches!(error, VolumeError::Holds { .. } | VolumeError::Exists { .. });
+        // `disk format` may have created the volume while the service waited for the lock.
+        is_service && has_content && read_token(cryptsetup, &self.disk.device).is_err()
     }
 
     /// Updates the history of a device. Only a disk that relies on it fails if that is impossible, as in a read-only `/etc`.

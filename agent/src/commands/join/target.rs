@@ -12,7 +12,7 @@ use keymesh_agent::device::Fill;
 use keymesh_agent::device::cloud::CloudDisks;
 use keymesh_agent::volume::Terms;
 use keymesh_client::disks::DiskName;
-use keymesh_wire::disks::Wish;
+use keymesh_wire::disks::{FormatNotice, Wish};
 use keymesh_wire::reason::Reason;
 use sha2::{Digest as _, Sha256};
 
@@ -193,6 +193,25 @@ impl History {
 
     fn unused_key(&self) -> PathBuf {
         self.completed.with_extension("unused-key")
+    }
+
+    /// Reports to the mesh that the machine refuses to format the disk.
+    pub(in crate::commands) fn report_refusal(&self, common: &Common) {
+        // Without this file, the warning only ends later.
+        let _ = files::update(&self.refusal(), &self.disk);
+        succession::notify(common, FormatNotice::refused(&self.disk));
+    }
+
+    /// Withdraws that report, if there was one.
+    pub(in crate::commands) fn withdraw_refusal(&self, common: &Common) {
+        if self.refusal().exists() {
+            succession::notify(common, FormatNotice::settled(&self.disk));
+            let _ = files::remove(&self.refusal());
+        }
+    }
+
+    fn refusal(&self) -> PathBuf {
+        self.completed.with_extension("refused")
     }
 
     pub fn begin(&self) -> Result<(), Failure> {

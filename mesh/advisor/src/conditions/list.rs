@@ -37,6 +37,8 @@ pub const LOST_REDUNDANCY: &str = "lost-redundancy";
 #[doc(hidden)]
 pub const WAITING_DISKS: &str = "waiting-disks";
 #[doc(hidden)]
+pub const UNFORMATTED_DISKS: &str = "unformatted-disks";
+#[doc(hidden)]
 pub const KEYS_WITHOUT_BACKUP: &str = "keys-without-backup";
 
 /// The codes of the conditions that `/healthz` showed at level 3. This list never grows.
@@ -320,8 +322,12 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("uncopied-audit-records", Warning, Check::Node(node::uncopied_records))
         .says("its audit records have had no copy on another node for a minute")
         .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
+    // Only the custodians' memory has this, so `of_unformatted_disks` makes it.
+    Condition::new(UNFORMATTED_DISKS, Warning, Check::Survey(|_| Vec::new()))
+        .says("machines do not format and mount their disks, because these may have data")
+        .remedy("`keymesh-agent status` on each machine gives the reason; if the disk is new, run `keymesh-agent disk format DIRECTORY` there"),
     Condition::new(WAITING_DISKS, Warning, Check::Survey(|_| Vec::new()))
-        .says("new disks wait for their keys, because too few custodians write the required backup")
+        .says("new disks wait for their keys, because too few custodians or lessees write the required backup")
         .remedy("repair the backups of the nodes that the other warnings name, or run `keymesh backup require --off --tenant TENANT`"),
     Condition::new("lagging-backup", Warning, Check::Node(backups::lagging))
         .says("its continuous backup fails or is behind, so a disaster can lose new keys and revocations")

@@ -5,22 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{InstanceFacts, Transfer, fleet_of_launcher};
-use keymesh_wire::disks::{DiskReport, DiskRequests, SeenApplicant, SeenClaim, Sighting};
+use keymesh_wire::disks::{DiskReport, DiskRequests, FormatNotice, SeenApplicant, SeenClaim, Sighting};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
 use keymesh_wire::limits;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
 use super::copies::Copies;
+use super::unformatted::Unformatted;
 use crate::mutant::{self, Mutant};
 use crate::state::tenant::{Claim, DESTROY_DELAY, TenantState};
 
 /// The maximum number of members of all tenants whose last contact is remembered.
 const MAX_CONTACTS: usize = 1 << 18;
-/// The maximum number of claims of one tenant, and that of its applicants.
-const MAX_REQUESTS: usize = 2048;
-/// The maximum number of applicants on one machine, and that of its claims.
-const MAX_OF_MACHINE: usize = limits::OWN_KEYS as usize;
+/// The maximum number of claims of one tenant, and that of its applicants and notices.
+pub(super) const MAX_REQUESTS: usize = 2048;
+/// The maximum number of applicants on one machine, and that of its claims and notices.
+pub(super) const MAX_OF_MACHINE: usize = limits::OWN_KEYS as usize;
 /// A request that was not repeated for this long has ended.
 const ABANDONED: Millis = Millis::seconds(3600);
 /// A wait begins again after this time without a claim, because the custodian itself may have been cut off.
@@ -41,6 +42,7 @@ struct Requests {
     /// Each with the time of its last request.
     applicants: BTreeMap<PrincipalId, (SeenApplicant, BootTime)>,
     copies: Copies,
+    unformatted: Unformatted,
     /// The last request for each key that is about to be erased.
     doomed: BTreeMap<KeyId, (String, BootTime)>,
 }
@@ -160,6 +162,16 @@ impl Sightings {
         &mut self.requests.entry(tenant).or_default().copies
     }
 
+    pub(super) fn note_format_notice(&mut self, report: &DiskReport, notice: FormatNotice, now: BootTime) {
+        self.requests.entry(report.tenant).or_default().unformatted.note(report, notice, now);
+    }
+
+    /// Returns the instances that refuse to format a disk.
+    #[doc(hidden)]
+    pub fn unformatted(&self, state: &TenantState, now: BootTime) -> BTreeSet<String> {
+        self.requests.get(&state.tenant).map(|requests| requests.unformatted.instances(state, now)).unwrap_or_default()
+    }
+
     /// Notes that an instance asks for a key that is about to be erased.
     pub(super) fn note_doomed(&mut self, tenant: TenantId, key: KeyId, instance: &str, now: BootTime) {
         let doomed = &mut self.current(tenant, now).doomed;
@@ -213,6 +225,7 @@ impl Sightings {
     pub fn requests(&self, state: &TenantState, now: BootTime) -> DiskRequests {
         let mut all = DiskRequests::default();
         all.needed = state.keys_needed_again().take(MAX_REQUESTS).collect();
+        all.unformatted = self.unformatted(state, now);
         let Some(requests) = self.requests.get(&state.tenant) else { return all };
         let is_doomed = |key: &KeyId| state.keys.get(key).is_some_and(|key| key.erase_after.is_some());
         let doomed =

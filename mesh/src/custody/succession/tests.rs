@@ -504,3 +504,36 @@ fn each_broken_rule_of_succession_is_detected() {
     let survives = |(mutant, test): &(Mutant, fn())| std::panic::catch_unwind(|| with(Some(*mutant), test)).is_ok();
     assert_eq!(cases.into_iter().filter(survives).map(|(mutant, _)| mutant).collect::<Vec<_>>(), []);
 }
+
+#[test]
+fn a_machine_is_listed_until_all_its_disks_are_formatted_or_it_is_gone() {
+    let mut story = Story::new();
+    let send = |story: &mut Story, agent, notice: FormatNotice| {
+        story.wait(1);
+        let report = story.report(agent, Content::Presence(notice.ids().into()));
+        story.show(&report);
+        report
+    };
+    let listed = |Story { fleet, .. }: &Story| {
+        Vec::from_iter(fleet.memories["n1"].lock().sightings.requests(&fleet.state(), fleet.mesh.now.boot).unformatted)
+    };
+    let late = send(&mut story, "a", FormatNotice::refused("sdf"));
+    send(&mut story, "a", FormatNotice::refused("sdg"));
+    send(&mut story, "a", FormatNotice::settled("sdf"));
+    send(&mut story, "b", FormatNotice::settled("sdg"));
+    send(&mut story, "new", FormatNotice::refused("sdf"));
+    story.show(&story.report("a", Content::Presence(Vec::new())));
+    assert_eq!(listed(&story), [story.first.instance()]);
+    send(&mut story, "a", FormatNotice::settled("sdg"));
+    story.show(&late);
+    assert!(listed(&story).is_empty());
+
+    send(&mut story, "b", FormatNotice::refused("sdf"));
+    story.wait(2 * STEP);
+    send(&mut story, "a", FormatNotice::refused("sdf"));
+    assert_eq!(listed(&story).len(), 2);
+    story.wait(STEP);
+    assert_eq!(listed(&story), [story.first.instance()]);
+    story.fleet.revoke(Subject::Agent(who("a")));
+    assert!(listed(&story).is_empty());
+}

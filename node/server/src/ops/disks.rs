@@ -26,7 +26,7 @@ use crate::{clock, custodian};
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Node {
-    /// Handles a machine's report. That of a member counts towards the limits of renewals, others towards those of enrolments.
+    /// Handles a machine's report. A member's report and an enrolled machine's notice count as renewals, others as enrolments.
     ///
     /// # Errors
     /// [`Code::QuorumUnavailable`] if too few custodians have heard of a machine that could lose its keys, so that it tries
@@ -43,6 +43,8 @@ impl Node {
         if member(state, &report.agent).is_some() {
             // A throttled machine runs, too.
             self.custodian.memory.lock().sightings.note_contact(report.tenant, report.agent, clock::now());
+            self.spend(&allowance.renewals, &self.shared.renewals, 1)?;
+        } else if succession::format_notice(state, &report).is_some() {
             self.spend(&allowance.renewals, &self.shared.renewals, 1)?;
         } else {
             self.spend(&allowance.enrolments, &self.shared.enrolments, 1)?;

@@ -1,9 +1,9 @@
 //! The disks of a fleet's machines are replaced, copied and left unused, and each keeps its own key.
 
 use std::time::Duration;
-use std::{fs, thread};
+use std::{fs, process, thread};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::fleets::{FLEET, TEST, join, numbers, pick, start};
 use super::{Step, production, reports, time};
@@ -16,6 +16,8 @@ use crate::lives::model::{Member, Model};
 
 /// Custodians count two reports of a machine as one unless they are this far apart.
 const BETWEEN_REPORTS: Duration = Duration::from_secs(20);
+/// Time for a disk's service to examine the disk, and to report it.
+const SERVICE_TIME: Duration = Duration::from_secs(4);
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -73,13 +75,50 @@ fn compare_heir(life: &Life, instance: &str, request: &Value) -> Result<(), Faul
     Ok(())
 }
 
-/// A member's disk moves to a new machine, and the member gets an empty one under the same name.
+/// A member's disk moves to a new machine, and the member gets a used one and then an empty one under the same name.
 fn rebuild(life: &mut Life) -> Result<(), Fault> {
     let (old, new) = copy_disk(life)?;
     let (member, disk) = (life.model.members[&old].clone(), start(life, old)?.dir.join("data.img"));
+    fs::write(&disk, "unknown data").map_err(TestnetError::io("replace", &disk))?;
+    refuse_disk(life, &start(life, old)?)?;
     fs::remove_file(&disk).map_err(TestnetError::io("detach", &disk))?;
     join(life, old)?;
+    life.soon(|| Check::Status.require(unformatted(life)?.is_none(), "it warns of a disk that is formatted"))?;
     give(life, member, new)
+}
+
+/// Runs the service of a member's disk until `status` names the machine. `join --mount` would need systemd, so this declares the disk.
+fn refuse_disk(life: &mut Life, FleetMachine { agent, instance, dir, .. }: &FleetMachine) -> Result<(), Fault> {
+    let (folder, volume) = (dir.join("disks"), format!("life{}", process::id()));
+    let declaration = json!({
+        "disk": "data.img", "mount": format!("/{volume}"), "services": [], "file_system": "ext4", "new_disk": false,
+        "temporary_disk": false, "evidence": { "evidence": [], "intermediate": [] },
+    });
+    fs::create_dir_all(&folder)
+        .and_then(|()| fs::copy(life.net.dir.join(format!("{FLEET}.join")), folder.join(format!("{volume}.join"))))
+        .and_then(|_| fs::write(folder.join(format!("{volume}.json")), declaration.to_string()))
+        .map_err(TestnetError::io("write to", &folder))?;
+    life.say(format!("{instance}$ keymesh-agent disk prepare {volume}"));
+    let mut time = Duration::ZERO;
+    let warned = life.soon(|| {
+        time += SERVICE_TIME;
+        match agent.within(time).run(["disk", "prepare", &volume]) {
+            Err(TestnetError::Endless { .. }) => {}
+            ended => return Err(ended?.failed().into()),
+        }
+        let is_named = unformatted(life)?.is_some_and(|warning| warning.contains(instance));
+        Check::Status.require(is_named, format!("it does not warn that the disk of {instance} waits"))
+    });
+    // The service has left its state there if it ran as root.
+    let _ = fs::remove_dir_all(format!("/run/keymesh/disks/{volume}"));
+    fs::remove_dir_all(&folder).map_err(TestnetError::io("remove", &folder))?;
+    warned
+}
+
+/// Returns the warning of `status` about disks that are not formatted.
+fn unformatted(life: &Life) -> Result<Option<String>, Fault> {
+    let status = life.look("status")?;
+    Ok(status.list("/conditions")?.iter().find(|one| one["code"] == "unformatted-disks").map(Value::to_string))
 }
 
 /// Lets admins approve the request of the machine that has a member's disk.

@@ -96,6 +96,21 @@ impl Drop for Machine {
     }
 }
 
+impl Scene {
+    /// Waits until `keymesh status` warns of this machine's unformatted disk, or of none.
+    #[track_caller]
+    fn until_unformatted(&self, machine: Option<&str>) {
+        let waited = self.mesh.net.wait("the warning about unformatted disks", TIMEOUT, || {
+            let status = self.admin("status");
+            let found =
+                status["conditions"].as_array().into_iter().flatten().find(|one| one["code"] == "unformatted-disks");
+            let named = found.and_then(|found| text(&found["what"]).rsplit(' ').next());
+            Ok(if named == machine { Ok(()) } else { Err(format!("{found:?}")) })
+        });
+        waited.expect("a true status");
+    }
+}
+
 /// Returns the command of the README that starts like this, without its comment.
 fn in_readme(start: &str) -> String {
     let page = manual::read("../../README.md").replace("\\\n", "");
@@ -140,7 +155,13 @@ fn the_commands_of_the_readme_declare_disks() {
     scene.admin(&in_readme("keymesh machine add"));
     single.run(&format!("{} --no-block", in_readme("keymesh-agent join")));
     single.waits_because("aws:sdf does not exist");
+    let disk = random_disk(&single.cloud.dir.join("disk"));
+    let (metadata, device) = (&single.cloud.options()[1], disk.path().display());
+    single.run(&format!("keymesh-agent {metadata} join db-1.join --disk {device} --mount /srv/data --no-block"));
+    single.waits_because("disk format /srv/data");
+    scene.until_unformatted(Some("join:db-1"));
     scene.admin(&in_readme("keymesh revoke"));
+    scene.until_unformatted(None);
     single.run("keymesh-agent disk forget /srv/data; touch /srv/data/file; ! grep srv /etc/fstab /etc/crypttab");
 }
 
@@ -157,6 +178,8 @@ fn systemd_gets_only_a_finished_volume_and_needs_no_mesh_for_that() {
 
     machine.run(&format!("{join} --no-block"));
     machine.refuses(&join.replace("/srv/data", "/srv/other"), "is declared for /srv/data");
+    let other_name = join.replace("/srv/data", "/srv/other").replace("/dev/", "/dev/../dev/");
+    machine.refuses(&other_name, "is declared for /srv/data");
     machine.waits_because("disk format /srv/data");
     machine.run(&format!("{join} --no-block --new-disk"));
     let is_marked = format!("cryptsetup luksDump {device} | grep keymesh-first-use");
@@ -173,8 +196,10 @@ fn systemd_gets_only_a_finished_volume_and_needs_no_mesh_for_that() {
     overwrite(&disk, 0, &random(16 * MIB));
     machine.waits_because("only a person");
     machine.refuses("keymesh-agent disk format /srv/data", "--yes");
+    scene.until_unformatted(Some(&machine.cloud.instance));
     machine.run(&format!("keymesh-agent disk format /srv/data --yes; {is_marked}"));
     machine.refuses("keymesh-agent disk format /srv/data --yes", "already a LUKS volume");
+    scene.until_unformatted(None);
 
     overwrite(&disk, 0, &finished);
     scene.mesh.net.kill(&scene.mesh.net.all());

@@ -85,6 +85,12 @@ fn a_reinstalled_machine_never_formats_random_bytes() {
     let disk = random_disk(&first.dir.join("disk"));
     let line = format!("join ../../new.join --new-disk --temporary-disk --disk {}", disk.path().display());
     keeps(&disk, &reinstalled, &line, "only a person");
+
+    // No assignment helps the owner of a destroyed key.
+    let line = "join ../../new.join --size 20M --disk data.img";
+    scene.admin(&format!("key destroy {}", text(&ok(&reinstalled, line)["key"])));
+    let advice = reinstalled.agent.run(line.split(' ')).expect("it runs").printed().value.to_string();
+    assert!(advice.contains("keymesh why") && !advice.contains("key assign"), "{advice}");
 }
 
 #[test]

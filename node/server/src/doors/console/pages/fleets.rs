@@ -108,8 +108,10 @@ fn waits(
         let owner = state.keys.get(key)?.owner.as_ref()?;
         Some((owner.instance.clone(), format!("{} to be resumed", key_path(state, key))))
     });
+    let unformatted =
+        requests.unformatted.iter().map(|instance| (instance.clone(), "a disk to be formatted".to_owned()));
     let mut all: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (instance, what) in claims.chain(applicants).chain(needed) {
+    for (instance, what) in claims.chain(applicants).chain(needed).chain(unformatted) {
         let list = all.entry(instance).or_default();
         list.extend((!list.contains(&what)).then_some(what));
     }

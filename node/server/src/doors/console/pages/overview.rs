@@ -61,6 +61,8 @@ struct Overview<'o> {
     of_keys: &'o [Finding],
     /// The policies that have locked machines out at this node.
     locking_policies: &'o BTreeSet<StatementId>,
+    /// The machines that refuse to format a disk.
+    unformatted: &'o BTreeSet<String>,
     /// People who could not sign in, because their reader has no role.
     turned_away: &'o [(Visitor, WallTime)],
     now: WallTime,
@@ -99,6 +101,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let mut up = connected(&status);
     up.retain(|id| !around.is_too_old(state, id));
     up.retain(|id| *id != node.me || node.not_serving_reason().is_none());
+    let unformatted = node.custodian.memory.lock().sightings.unformatted(state, crate::clock::now().boot);
     let overview = Overview {
         state,
         is_whole,
@@ -110,6 +113,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
         mesh_halt: view.halt.as_deref(),
         of_keys: &of_keys,
         locking_policies: &node.audit.lockouts.refusing_policies(&state.tenant),
+        unformatted: &unformatted,
         turned_away: &turned_away,
         now: visit.now,
     };

@@ -88,7 +88,8 @@ fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
         ..overview.around.clone()
     };
     let of_keys = overview.of_keys.iter().filter(|finding| finding.subject.tenant() == Some(state.tenant)).cloned();
-    let found = conditions::of_tenant(state, &around).into_iter().chain(of_keys);
+    let of_disks = conditions::of_unformatted_disks(state.tenant, overview.unformatted);
+    let found = conditions::of_tenant(state, &around).into_iter().chain(of_keys).chain(of_disks);
     let found = found.map(|finding| match finding.condition.code {
         LOCKED_OUT => Finding { details: locking_policies(overview), ..finding },
         _ => finding,

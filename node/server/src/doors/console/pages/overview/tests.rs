@@ -84,6 +84,7 @@ fn seen<T>(state: &TenantState, up: &[u8], leases: &[LeaseStatus], show: impl Fn
         of_keys,
         removed: &[],
         locking_policies: &BTreeSet::new(),
+        unformatted: &BTreeSet::new(),
         turned_away,
         now: NOW,
     })
@@ -191,5 +192,17 @@ fn only_readers_of_the_whole_tenant_see_the_policy_that_locks_machines_out() {
             needs_attention(&overview, &attention::items(&overview), true).into_string()
         });
         assert_eq!([locking, other].map(|id| shown.contains(&id.short())), [is_whole, false], "{shown}");
+    }
+}
+
+#[test]
+fn only_readers_of_the_whole_tenant_see_the_machines_with_unformatted_disks() {
+    let unformatted = &BTreeSet::from(["rack7".to_owned()]);
+    for is_whole in [true, false] {
+        let shown = seen(&three_of_five(), &[1, 2, 3, 4, 5], &[], |overview| {
+            let overview = Overview { is_whole, unformatted, up: overview.up.clone(), ..*overview };
+            needs_attention(&overview, &attention::items(&overview), false).into_string()
+        });
+        assert_eq!(shown.contains("rack7"), is_whole, "{shown}");
     }
 }
