@@ -354,7 +354,7 @@ fn a_machine_that_knows_later_operators_follows_a_restore_and_gets_the_header_of
         keymesh agent config --key default/keys/saved --metadata 127.0.0.1:1 --out db-1/agent.toml
         agent volume unlock --file db-1/data.img --test
         uuid=$(cryptsetup luksUUID db-1/saved.img); dd if=/dev/zero of=db-1/saved.img bs=1M count=2 conv=notrunc
-        agent volume header restore --file db-1/saved.img --key default/keys/saved --uuid $uuid"#;
+        agent volume header restore --file db-1/saved.img --key default/keys/saved --uuid $uuid --overwrite"#;
     manual::run(167, &[&quickstart(), LOSS, &restored_nodes("night.backup"), RESTORE].join("\n"));
 }
 
