@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use crate::kinds::{Frequency, Kind};
 use crate::observation::{Boundary, Observation};
 
+/// The prefix for the number of runs in which a kind of statement took effect.
+pub(crate) const IN_EFFECT: &str = "runs with an effect of";
 /// The number of runs from which a sweep has minimum counts. Those of fewer runs vary too much.
 const MIN_RUNS: u64 = 100;
 /// Minimum counts for [`MIN_RUNS`] runs. A sweep below one of them fails even without violations.
@@ -133,6 +136,12 @@ impl Coverage {
             .map(|(what, floor)| Floor { what, times: self.of(what), floor: floor * runs / MIN_RUNS })
             .filter(|floor| floor.times < floor.floor)
             .collect()
+    }
+
+    /// Returns the `kinds` that were never counted under a prefix, except those that are rarer than `rarest`.
+    pub fn missing(&self, prefix: &str, kinds: &[Kind], rarest: Frequency) -> Vec<Kind> {
+        let is_missing = |kind: &Kind| kind.frequency <= rarest && self.of(&format!("{prefix} {}", kind.name)) == 0;
+        kinds.iter().copied().filter(is_missing).collect()
     }
 
     /// Returns the count of an event.

@@ -65,7 +65,7 @@ enum Command {
         #[arg(long, value_parser = range, required_unless_present = "mutant")]
         seeds: Option<Range<u64>>,
         /// Check that the runs detect this seeded bug of the core, or `all` that are not rare
-        #[arg(long, value_name = "NAME", conflicts_with_all = ["minutes", "Pins"])]
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["minutes", "all_kinds", "Pins"])]
         mutant: Option<cli::mutants::Chosen>,
         /// Run this many scenarios in parallel, one in each thread
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
@@ -73,6 +73,9 @@ enum Command {
         /// Start no new runs after this many minutes
         #[arg(long)]
         minutes: Option<u64>,
+        /// Fail unless every simulated kind of statement takes effect in some run
+        #[arg(long, requires = "rare_acts")]
+        all_kinds: bool,
         /// Write the summary to a file, or to standard output with `-`
         #[arg(long)]
         json: Option<PathBuf>,
@@ -207,7 +210,7 @@ fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
         Command::Sweep { seeds, mutant: Some(chosen), jobs, json, .. } => {
             cli::mutants::run(&chosen, seeds, usize::from(jobs), json.as_deref(), out)
         }
-        Command::Sweep { seeds, mutant: None, jobs, minutes, json, pins } => {
+        Command::Sweep { seeds, mutant: None, jobs, minutes, all_kinds, json, pins } => {
             let seeds = seeds.unwrap_or_default();
             let total = seeds.end - seeds.start;
             let over = deadline(minutes);
@@ -221,7 +224,8 @@ fn act(command: Command, out: &mut impl Write) -> Result<bool, CliError> {
                 }
             }
             let pinned = pins != Pins::default();
-            Ok(conclude(&summary, pinned, out)?)
+            let has_passed = conclude(&summary, pinned, out)?;
+            Ok((!all_kinds || check_kinds(&summary, out)?) && has_passed)
         }
     }
 }
@@ -279,6 +283,16 @@ fn conclude(summary: &Summary, pinned: bool, out: &mut impl Write) -> io::Result
         below.len()
     )?;
     Ok(failures.is_empty() && below.is_empty())
+}
+
+/// Names the kinds of statements that never took effect. Returns true if there are none.
+fn check_kinds(summary: &Summary, out: &mut impl Write) -> io::Result<bool> {
+    let missing = summary.kinds_without_effect();
+    for kind in &missing {
+        writeln!(out, "no effect: {}; expected from {}", kind.name, kind.origin)?;
+    }
+    writeln!(out, "{} required kinds of statements had no effect", missing.len())?;
+    Ok(missing.is_empty())
 }
 
 fn show(run: &Recorded, quiet: bool, out: &mut impl Write) -> io::Result<bool> {

@@ -80,6 +80,9 @@ fn through(scenario: Scenario, options: Options) -> Report {
     run.acts();
     run.recover();
     run.end_members();
+    run.rare_acts();
+    // A restore drops the other tenants, and all that is newer than its backup.
+    run.count_effects();
     run.disasters();
     run.world.check_shares();
     run.world.check_secrets();

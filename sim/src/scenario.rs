@@ -107,6 +107,9 @@ pub struct Scenario {
     /// True if the first tenant has fleets.
     #[serde(default)]
     pub fleets: bool,
+    /// True if the first tenant goes through rare acts between the faults and the disasters.
+    #[serde(default)]
+    pub rare_acts: bool,
     /// Numbers of the acts to leave out.
     #[serde(default)]
     pub skip: BTreeSet<u64>,
@@ -148,6 +151,9 @@ pub struct Pins {
     /// Run with or without fleets in the first tenant
     #[arg(long)]
     pub fleets: Option<bool>,
+    /// Add the acts that cause rare kinds of statements to runs with fleets or disasters
+    #[arg(long)]
+    pub rare_acts: bool,
 }
 
 const PROVIDERS: [&str; 4] = ["aws", "gcp", "azure", "onprem"];
@@ -207,6 +213,7 @@ impl Scenario {
         // Most runs without disasters are left for the rules of earlier levels.
         let drawn = draw::chance(rng, if disasters.is_empty() { 150 } else { 600 });
         let fleets = has_root && pins.fleets.unwrap_or(drawn);
+        let rare_acts = pins.rare_acts && (fleets || !disasters.is_empty());
         Self {
             seed,
             nodes,
@@ -221,6 +228,7 @@ impl Scenario {
             bribed,
             disasters,
             fleets,
+            rare_acts,
             skip: BTreeSet::new(),
         }
     }
@@ -228,7 +236,7 @@ impl Scenario {
 
 impl Scenario {
     pub(crate) fn needs_newest_rules(&self) -> bool {
-        self.fleets || !self.disasters.is_empty()
+        self.fleets || self.rare_acts || !self.disasters.is_empty()
     }
 
     /// Checks that a scenario from a file can run.
@@ -410,6 +418,9 @@ impl fmt::Display for Scenario {
         }
         if self.fleets {
             write!(f, "\nfleets    in tenant 1")?;
+        }
+        if self.rare_acts {
+            write!(f, "\nrare acts in tenant 1")?;
         }
         if !self.skip.is_empty() {
             write!(f, "\nskipped   {} of the acts", self.skip.len())?;

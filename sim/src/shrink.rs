@@ -130,6 +130,7 @@ impl<T: FnMut(&Scenario) -> Trial, P: FnMut(&Shrunk)> Search<T, P> {
             self.takes(scenario);
         }
         self.change(|scenario| scenario.bribed = false);
+        self.change(|scenario| scenario.rare_acts = false);
         self.change(|scenario| scenario.fleets = false);
         let conditions = self.best.scenario.conditions;
         if !self.change(|scenario| {

@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use serde::Serialize;
 
-use crate::coverage::{Coverage, Floor};
+use crate::coverage::{Coverage, Floor, IN_EFFECT};
+use crate::kinds::{Frequency, Kind, STATEMENTS};
 use crate::run::{Options, Report, run_with};
 use crate::scenario::{Pins, Scenario};
 
@@ -40,6 +41,11 @@ impl Summary {
     /// Returns the minimum counts that the sweep did not reach.
     pub fn below(&self) -> Vec<Floor> {
         self.coverage.below(self.runs)
+    }
+
+    /// Returns the kinds of statements that the simulator can cause, but that took effect in no run.
+    pub fn kinds_without_effect(&self) -> Vec<Kind> {
+        self.coverage.missing(IN_EFFECT, STATEMENTS, Frequency::Rare)
     }
 }
 
@@ -100,4 +106,19 @@ pub fn sweep_with(
         }
     });
     summary.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_but_that_of_tokens_needs_an_effect() {
+        let mut summary = Summary::default();
+        STATEMENTS.iter().for_each(|kind| summary.coverage.count(format!("statements {}", kind.name)));
+        summary.coverage.count(format!("{IN_EFFECT} Lift"));
+        let missing = summary.kinds_without_effect();
+        let others = STATEMENTS.iter().filter(|kind| !missing.contains(kind)).map(|kind| kind.name);
+        assert_eq!(others.collect::<Vec<_>>(), ["Lift", "ServeHardware"]);
+    }
 }

@@ -56,6 +56,8 @@ pub struct Settled {
     pub voters: Vec<CommitteeSpec>,
     /// The custodians of all roots, who vote for machines.
     pub enrollers: BTreeSet<NodeId>,
+    /// The committees of all live roots after each block that has votes for a transfer.
+    pub(super) transferrers: BTreeMap<usize, Vec<CommitteeSpec>>,
     pub restored: Option<Restored>,
     /// The proposal of each block, with its time.
     blocks: Vec<(usize, WallTime)>,
@@ -441,6 +443,11 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
         raised(log, block) >= Some(Level(5)) && after(log, &next, |rights| rights.has_adopted(Level(5)));
     next.is_at_level_6 |=
         raised(log, block) >= Some(Level(6)) && after(log, &next, |rights| rights.has_adopted(Level(6)));
+    if new.iter().any(|place| matches!(log.body(*place), Some(Body::VoteTransfer(_)))) {
+        let roots = after(log, &next, |rights| Facts::roots_of(log, rights));
+        let committees = roots.values().filter(|root| root.live).flat_map(|root| &root.committees);
+        next.transferrers.insert(number, committees.map(|committee| committee.spec().clone()).collect());
+    }
     let place = |root: RootId| log.place(&StatementId::from(root)).and_then(|place| next.since.get(&place));
     let (voters, enrollers): (Vec<CommitteeSpec>, _) = after(log, &next, |rights| {
         let roots = Facts::roots_of(log, rights);

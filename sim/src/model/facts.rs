@@ -1,6 +1,7 @@
 //! Derives the facts from a set of statements: admins, nodes, roots, keys, policies, bindings and denials, each by its
 //! own simple rule.
 
+mod effects;
 pub mod fleets;
 mod heirs;
 mod keys;

@@ -319,6 +319,16 @@ impl Model {
         self.meaning_to(Some(node), document, self.disk(node, document)?)
     }
 
+    /// Returns the kinds of statements that have taken effect according to a node's disk.
+    pub(crate) fn kinds_in_effect(&self, node: usize, document: &DocumentId) -> BTreeSet<&'static str> {
+        let Some((set, facts)) = self.disk(node, document).zip(self.facts(node, document)) else {
+            return BTreeSet::new();
+        };
+        let (document, memory) = (&self.documents[document], RefCell::default());
+        let settled = blocks::last(&document.log, &document.memory, set, self.trust(Some(node)));
+        facts.kinds_in_effect(&document.log, &Rights::on(&document.log, &memory, set, settled))
+    }
+
     /// Returns the facts that followed from a node's disk before it stored its last statement.
     pub fn facts_before(&self, node: usize, last: &CheckedStatement) -> Option<Arc<Facts>> {
         let ((document, last), mut earlier) = (self.find(&last.id())?, Set::default());

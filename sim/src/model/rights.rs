@@ -149,7 +149,7 @@ pub struct Rights<'s> {
     founders: Vec<PrincipalId>,
     pub(super) first_nodes: Vec<Placement>,
     needed_endorsements: usize,
-    settled: Option<Arc<Settled>>,
+    pub(super) settled: Option<Arc<Settled>>,
     /// True while statements are evaluated only by what their authors had seen, as if there were no blocks or denials.
     pub(super) claimed: Cell<bool>,
 }

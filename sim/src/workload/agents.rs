@@ -101,7 +101,7 @@ impl Run {
     }
 
     /// Replaces the lost key of an agent: an admin revokes it, and the instance enrols with a new one.
-    fn lose_key(&mut self, tenant: usize) {
+    pub(super) fn lose_key(&mut self, tenant: usize) {
         let Some(node) = self.holder(tenant) else { return };
         let count = self.tenants[tenant].agents.len();
         // Never the first agent's key, so that one can be served in the end.
@@ -273,7 +273,7 @@ impl Run {
     }
 
     /// Copies a machine's disk and lets both machines request the key.
-    fn copy_disk(&mut self, tenant: usize) {
+    pub(super) fn copy_disk(&mut self, tenant: usize) {
         let (Some(node), Some(key)) = (self.holder(tenant), self.asked_key(tenant, false)) else { return };
         // Never the disk of the first agent, so that one can be served in the end.
         let of = (self.tenants[tenant].agents[1].id(), key);
@@ -290,7 +290,7 @@ impl Run {
     }
 
     /// Lets admins accept an agent that is held because of conflicting receipts.
-    fn accept(&mut self, tenant: usize) {
+    pub(super) fn accept(&mut self, tenant: usize) {
         let Some(node) = self.holder(tenant) else { return };
         let held = self.state(node, tenant).and_then(|state| {
             state.histories.iter().find(|(_, history)| !history.forks.is_empty()).map(|(agent, _)| *agent)

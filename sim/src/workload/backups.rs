@@ -110,8 +110,12 @@ impl Run {
             restored.clone().filter(|_| held.blocks().has(Rule::RESTORES_MAY_LACK_DENIALS))
         };
         let Some(block) = restored(self).map(|restored| restored.block) else { return Ok(()) };
-        let statements =
-            self.world.sign_apart(node, document, &self.signers(node, document), &Body::Resubmitted(block));
+        let is_one_late = self.scenario.rare_acts && draw::chance(&mut self.world.rng, 500);
+        let mut signers = self.signers(node, document);
+        if is_one_late && signers.len() > 1 {
+            signers.pop();
+        }
+        let statements = self.world.sign_apart(node, document, &signers, &Body::Resubmitted(block));
         self.submit_all(node, &statements)?;
         let absent: Vec<PrincipalId> =
             restored(self).iter().flat_map(|restored| restored.unconfirmed().map(|(admin, _)| *admin)).collect();

@@ -25,7 +25,7 @@ pub(super) const TENANT: usize = 0;
 /// Time limit for each step of the admins, in virtual milliseconds. Voters wait up to three minutes for a lost leader.
 pub(super) const PATIENCE: u64 = 400_000;
 /// Time for which admins wait for something that a Byzantine custodian can prevent, in virtual milliseconds.
-const BRIEFLY: u64 = 15_000;
+pub(super) const BRIEFLY: u64 = 15_000;
 /// Number of acts of users and agents after each disaster.
 const ACTS: usize = 6;
 
@@ -44,6 +44,7 @@ impl Run {
             if let Err(violation) = self.live_through(disaster) {
                 self.world.violation(violation);
             }
+            self.count_effects();
         }
     }
 
@@ -90,7 +91,7 @@ impl Run {
 
     /// Starts all nodes that are left, and names missing holders. Returns the node that the admins use, unless they or the
     /// operators cannot decide anything, or the tenant has the rules of an earlier level, under which losses lose keys.
-    fn prepare(&mut self) -> Step<Option<usize>> {
+    pub(super) fn prepare(&mut self) -> Step<Option<usize>> {
         let honest = self.survivors();
         if honest.iter().any(|node| self.world.node(*node).running.is_none()) {
             honest.iter().for_each(|node| self.world.start(*node));
@@ -143,7 +144,7 @@ impl Run {
     }
 
     /// Moves the keyrings to a new root, and usually retires the old one while keys still need it.
-    fn replace_root(&mut self, node: usize) -> Step {
+    pub(super) fn replace_root(&mut self, node: usize) -> Step {
         let Some(old) = self.tenants[TENANT].root else { return Ok(()) };
         let spec = RootSpec::from(vec![self.successors(node, &[])?]);
         let new = RootId::from(self.decide(node, self.document(), &Body::ProposeRoot(spec))?);
@@ -161,7 +162,7 @@ impl Run {
         Ok(())
     }
 
-    fn use_masks(&mut self, node: usize) -> Step {
+    pub(super) fn use_masks(&mut self, node: usize) -> Step {
         let Some(root) = self.tenants[TENANT].root else { return Ok(()) };
         self.decide(node, self.document(), &Body::UseMasks(MaskScope::All))?;
         let has_edition = |state: &TenantState| state.masks.keys_for(&root, MaskScope::All).is_some();
@@ -249,9 +250,22 @@ impl Run {
     /// Signs a proposal with all signers, and waits until it is in effect.
     pub(super) fn decide(&mut self, node: usize, document: DocumentId, body: &Body) -> Step<StatementId> {
         let statements = self.world.sign_together(node, document, &self.signers(node, document), body);
-        let id = statements.first().ok_or_else(|| format!("I11: no one may sign {}", body.kind()))?.id();
-        self.submit_all(node, &statements)?;
-        self.wait_for(&format!("{} {id} is in effect in {document}", body.kind()), |run| {
+        if statements.is_empty() {
+            return Err(format!("I11: no one may sign {}", body.kind()));
+        }
+        self.settle(node, document, &statements)
+    }
+
+    /// Submits a statement with its endorsements, and waits until it is final and in effect.
+    pub(super) fn settle(
+        &mut self,
+        node: usize,
+        document: DocumentId,
+        statements: &[CheckedStatement],
+    ) -> Step<StatementId> {
+        let (id, kind) = (statements[0].id(), statements[0].body().map_or("statement", Body::kind));
+        self.submit_all(node, statements)?;
+        self.wait_for(&format!("{kind} {id} is in effect in {document}"), |run| {
             run.world.document(node, document).is_some_and(|held| !is_pending(held, &id))
         })?;
         Ok(id)
@@ -271,7 +285,7 @@ impl Run {
     // ---- waiting ----
 
     /// Advances time until `is_done`, by at most `span` milliseconds. Returns false on timeout.
-    fn until(&mut self, span: u64, is_done: impl Fn(&Self) -> bool) -> bool {
+    pub(super) fn until(&mut self, span: u64, is_done: impl Fn(&Self) -> bool) -> bool {
         let end = self.world.at() + span;
         while !is_done(self) {
             if self.world.at() >= end {

@@ -8,7 +8,6 @@ mod impostors;
 mod later;
 mod members;
 mod own_keys;
-#[cfg(test)]
 mod successors;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@
 //! - changes of custody to `custody`, recovery holders to `recovery`, requests of agents to `agents`, and faults to
 //!   `faults`,
 //! - everything about fleets, their issuer and their machines' own keys to `fleets`,
+//! - sequences that random acts seldom complete to `rare_acts`,
 //! - the setup of a scenario and the recovery at its end to `phases`, and what happens after that to `disasters`.
 
 mod abuse;
@@ -40,6 +41,7 @@ pub(crate) mod owners;
 mod people;
 mod phases;
 mod promises;
+mod rare_acts;
 mod recovery;
 mod repeated_openings;
 mod restored_state;
@@ -63,6 +65,7 @@ use rand_core::SeedableRng;
 
 use crate::agents::{Agent, BlindRelease};
 use crate::byzantine::Attack;
+use crate::coverage::IN_EFFECT;
 use crate::draw;
 use crate::people::Signer;
 use crate::scenario::{Scenario, TenantPlan};
@@ -258,6 +261,21 @@ impl Run {
 
     fn count(&mut self, what: impl Into<String>) {
         self.world.monitor.coverage.count(what);
+    }
+
+    /// Counts the kinds of statements that are in effect on an honest host's disk, each at most once in a run.
+    pub(crate) fn count_effects(&mut self) {
+        for (document, holders) in self.holders_of(&self.survivors()) {
+            let Some(node) = holders.into_iter().find(|node| self.world.document(*node, document).is_some()) else {
+                continue;
+            };
+            for kind in self.world.monitor.model.kinds_in_effect(node, &document) {
+                let what = format!("{IN_EFFECT} {kind}");
+                if self.world.monitor.coverage.of(&what) == 0 {
+                    self.count(what);
+                }
+            }
+        }
     }
 
     /// Returns the honest running nodes that host the tenant.

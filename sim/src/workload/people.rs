@@ -7,9 +7,9 @@ use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Lookup;
 use keymesh_wire::body::{
-    Body, Deactivations, DenialWaiver, EditOp, EpochRef, Expiry, Forgetting, KeyState, KeyStateChange, MaxAge, Named,
-    NewNamespace, NewPolicy, NewRoles, Placement, Quota, Renaming, Revocation, Role, RoleGrant, RoleRevocation,
-    RootSpec, Scope, Subject,
+    BackupRequirement, Body, Deactivations, DenialWaiver, EditOp, EpochRef, Expiry, Forgetting, KeyState,
+    KeyStateChange, MaxAge, Named, NewNamespace, NewPolicy, NewRoles, Placement, Quota, Renaming, Revocation, Role,
+    RoleGrant, RoleRevocation, RootSpec, Scope, Subject,
 };
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
@@ -39,7 +39,7 @@ pub(crate) const CLOSED: &str = "forbid(principal, action, resource);";
 pub(crate) const APPROVED: &str =
     r#"permit(principal, action, resource) when { context.zone == "aws/eu-west-1b" && context.approvals >= 1 };"#;
 /// A duration that is much longer than a run.
-const YEARS: Millis = Millis::seconds(10 * 365 * 24 * 3600);
+pub(super) const YEARS: Millis = Millis::seconds(10 * 365 * 24 * 3600);
 pub(super) const NAMES: [&str; 4] = ["prod", "dev", "data", "logs"];
 
 /// The signers of a statement.
@@ -502,11 +502,7 @@ impl Run {
                 self.place(2),
                 self.state(node, tenant).is_some_and(|state| state.is_in_use(&Body::RequireBackup(None))),
             ) {
-                (drawn, true) if others.len() % 2 == 1 => {
-                    let required =
-                        serde_json::json!({ "committee": 0, "name": "safe", "recipient": BlobHash::of(b"card") });
-                    Body::RequireBackup(serde_json::from_value(required).ok().filter(|_| drawn == 1))
-                }
+                (drawn, true) if others.len() % 2 == 1 => Body::RequireBackup((drawn == 1).then(backup_requirement)),
                 (drawn, _) => Body::SetMaxAge(MaxAge { scope: Scope::Tenant, age: [None, Some(YEARS)][drawn] }),
             },
             _ if others.is_empty() => return,
@@ -631,7 +627,7 @@ impl Run {
     }
 
     /// Submits an order to destroy a key that the admins signed yesterday, so that its delay is already over.
-    fn destroy_yesterday(&mut self, tenant: usize, node: usize) {
+    pub(super) fn destroy_yesterday(&mut self, tenant: usize, node: usize) {
         // Keep the first key of each class, so that agents can be served in the end.
         let others = self.tenants[tenant].keys.get(4..).unwrap_or_default().to_vec();
         if others.is_empty() {
@@ -673,6 +669,11 @@ impl Run {
     pub(super) fn known_key(&self, tenant: usize, key: &KeyId) -> Option<&KnownKey> {
         self.tenants[tenant].keys.iter().find(|known| known.key == *key)
     }
+}
+
+pub(super) fn backup_requirement() -> BackupRequirement {
+    let required = serde_json::json!({ "committee": 0, "name": "safe", "recipient": BlobHash::of(b"card") });
+    serde_json::from_value(required).expect("all fields")
 }
 
 /// Returns the statement with which admins give a role: the newest kind that the tenant's level permits.

@@ -1,5 +1,7 @@
 //! Tests that rare acts take effect. Random scenarios contain too few of them to show that.
 
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::suite::LEVEL;
 
 use super::Run;
@@ -49,6 +51,16 @@ fn editions_are_distrusted_and_openings_are_repeated() {
     repeat_until(&mut run, what, has(what), |run| run.open_and_repeat(0, 0));
     run.acts();
     assert!(has("openings refused minutes later")(&run), "{:#?}", run.world.violations());
+
+    // Neither a declaration about an unknown node nor a proposal without endorsements has an effect.
+    run.decide(0, run.document(), &Body::DeclareLost(vec![NodeId::from_bytes([7; 32])])).expect("a calm network");
+    run.world.submit_signed(0, run.document(), &[&run.tenants[0].admins[0]], &Body::SetEndorsements(1));
+    run.pass(1_000);
+    let kinds = run.world.monitor.model.kinds_in_effect(0, &run.document());
+    for (kind, has_effect) in [("Approve", true), ("DeclareLost", false), ("SetEndorsements", false)] {
+        assert!(run.world.monitor.coverage.of(&format!("statements {kind}")) > 0, "{kind}");
+        assert_eq!(kinds.contains(kind), has_effect, "{kind}");
+    }
 
     // This compares the nodes with the oracle.
     run.recover();

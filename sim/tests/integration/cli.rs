@@ -1,4 +1,4 @@
-//! The command line rejects invalid arguments and files with exit code 2.
+//! The command line rejects invalid arguments and files with exit code 2, and ends a failed check with 1.
 
 use std::process::{Command, Output};
 
@@ -39,4 +39,14 @@ fn missing_and_invalid_traces_are_rejected_by_name() {
         refused(&[command, "no-such-file"], "no-such-file");
         refused(&[command, foreign], "line 1: not a keymesh trace");
     }
+}
+
+#[test]
+fn a_sweep_fails_for_missing_kinds_only_on_request() {
+    let without_runs = ["sweep", "--seeds", "0..1", "--minutes", "0", "--rare-acts"];
+    assert_eq!(sim(&without_runs).status.code(), Some(0));
+    let output = sim(&[&without_runs[..], &["--all-kinds"]].concat());
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("VoteTransfer"));
+    refused(&["sweep", "--seeds", "0..1", "--all-kinds"], "--rare-acts");
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 
 use keymesh_sim::coverage::Coverage;
-use keymesh_sim::kinds::{INPUTS, SHARING_ACTS, STATEMENTS};
+use keymesh_sim::kinds::{Frequency, INPUTS, SHARING_ACTS, STATEMENTS};
 use keymesh_sim::run::run;
 use keymesh_sim::scenario::{CommitteePlan, Disaster, Pins, Scenario};
 
@@ -39,75 +39,12 @@ fn all_come_right(seeds: Range<u64>) -> Coverage {
     coverage.into_inner().expect("no run failed")
 }
 
-/// Checks that every kind of statement and input occurred, except those in `but`. New kinds of the core must be added
-/// to the workload.
-fn everything_is_exercised(coverage: &Coverage, but: &[&str]) {
-    let statements = STATEMENTS.iter().map(|(kind, who)| (format!("statements {kind}"), who));
-    let inputs = INPUTS.iter().map(|(kind, who)| (format!("inputs {kind}"), who));
-    let acts = SHARING_ACTS.iter().map(|(kind, who)| (format!("words on epochs {kind}"), who));
-    for (what, who) in statements.chain(inputs).chain(acts) {
-        let spared = but.iter().any(|kind| what.ends_with(kind));
-        assert!(spared || coverage.of(&what) > 0, "no {what} in these seeds, although `{who}` should cause it");
-    }
-}
-
 #[test]
 fn the_mesh_recovers_from_random_scenarios() {
     let coverage = all_come_right(0..12);
-    // These are rare here; `model/tests/differential.rs` covers them in every run.
-    let seldom = [
-        "Complain",
-        "DistrustEvidence",
-        "DeclareLost",
-        "Lift",
-        "SetEndorsements",
-        "SetQuota",
-        "SetMaxAge",
-        "SetExpiry",
-        "ConfirmErasure",
-        "RemoveNode",
-        "Approve",
-        "BeginHistory",
-        "Halt",
-        "Resume",
-        "VerifyBackup",
-        "Restore",
-        "Resubmitted",
-        "WaiveDenials",
-        "AcceptProvider",
-        "UseMasks",
-        "SetSecrets",
-        "SendSetShares",
-        "Withdraw",
-        "NameHolders",
-        "DealToHolders",
-        "PassDrill",
-        "DealForRecovery",
-        "ServeHardware",
-        "ReplaceRoot",
-        "CopyGeneration",
-        "RetireRoot",
-        "AddClient",
-        "RevokeClient",
-        "SetAttributes",
-        // `mesh/src/state/tests/one_key.rs` covers these.
-        "SetName",
-        "ReplaceAgents",
-        "UndoDeactivations",
-        // `mesh/entries/src/custody/tests.rs` covers this.
-        "CountAdditions",
-        // `mesh/src/state/tests/backups.rs` covers this.
-        "RequireBackup",
-        // `workload/fleets/tests.rs` and `mesh/src/custody/succession/tests.rs` cover these.
-        "SetInheritance",
-        "MarkDisk",
-        "VoteTransfer",
-        "LendKey",
-        "DeclareUnused",
-        "ReportNeed",
-        "ReportUse",
-    ];
-    everything_is_exercised(&coverage, &seldom);
+    for (what, kinds) in [("statements", STATEMENTS), ("inputs", INPUTS), ("words on epochs", SHARING_ACTS)] {
+        assert_eq!(coverage.missing(what, kinds, Frequency::Common), [], "these seeds lack {what}");
+    }
     assert!(coverage.of("documents compared after a start with an archive") >= 20, "too few starts were checked");
 }
 

@@ -1,4 +1,4 @@
-//! Which machine has inherited a key. This covers keys that admins have neither assigned nor lent, and whose committees stay.
+//! Which machine has inherited a key. This covers keys that admins have not assigned, and lent only after a transfer.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,12 @@ use keymesh_wire::body::{Body, Owner, Transfer};
 use keymesh_wire::codec;
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId};
 
-use super::machines::have_quorum;
-use super::{Facts, Reading};
+use super::Reading;
+use crate::model::epochs::is_agreed;
 
 impl Reading<'_, '_> {
     /// Returns the owner of a key after its transfers. Of those that name the same tenure, the first one that a block completes counts.
-    pub(super) fn heir(&self, key: KeyId, first: Owner, facts: &Facts) -> Owner {
+    pub(super) fn heir(&self, key: KeyId, first: Owner) -> Owner {
         let votes = self.counting("vote-transfer").into_iter().filter_map(|place| match self.log.body(place) {
             Some(Body::VoteTransfer(vote)) if vote.key == key => {
                 let is_in_time = self.rights.final_since(place)? <= vote.time.plus(Transfer::LIFE);
@@ -23,7 +23,9 @@ impl Reading<'_, '_> {
         let is_complete = |(block, _, transfer): &&(usize, NodeId, &Transfer)| {
             let equal = votes.iter().filter(|(earlier, _, other)| earlier <= block && other == transfer);
             let voters: BTreeSet<NodeId> = equal.map(|(_, voter, _)| *voter).collect();
-            facts.roots.values().filter(|root| root.live).all(|root| have_quorum(root, &voters, &[BTreeSet::new()]))
+            let committees = self.rights.settled.as_ref().and_then(|settled| settled.transferrers.get(block));
+            committees
+                .is_some_and(|all| all.iter().all(|spec| is_agreed(spec, spec.threshold, &voters, &BTreeSet::new())))
         };
         let mut complete: Vec<_> = votes.iter().filter(is_complete).collect();
         complete.sort_by_key(|(block, _, transfer)| (*block, BlobHash::of(&codec::encode(*transfer))));

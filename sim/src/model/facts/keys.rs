@@ -82,7 +82,7 @@ impl Reading<'_, '_> {
     }
 
     /// Returns true if a destruction is for lack of use, and a block has a report of need in time.
-    fn has_stopped(&self, destruction: usize) -> bool {
+    pub(super) fn has_stopped(&self, destruction: usize) -> bool {
         let id = self.log.id(destruction);
         let is_in_time = |place: usize| {
             self.rights.final_since(place).is_some_and(|at| at.0 + HOUR <= self.erased_after(destruction))
@@ -193,7 +193,7 @@ impl Reading<'_, '_> {
             let attributes = self.last_attributes(&set.collect::<Vec<_>>());
             let named = senior.iter().filter_map(|place| Some(new(*place)?.owner.as_deref()));
             let owner = self.owner(id, named.chain(own.map(|own| Some(&own.owner))).collect());
-            let owner = owner.map(|first| self.heir(id, first, facts));
+            let owner = owner.map(|first| self.heir(id, first));
             let loans = self.loans(id, &lent);
             keys.insert(id, Key { keyring, versions, newest, sealed_to, author, state, attributes, owner, loans });
         }

@@ -1,14 +1,16 @@
 //! Admins lend the keys of disks and destroy them for lack of use, while members report that they run or ask for them.
 
 use keymesh_mesh::custody::message::CustodyMessage;
-use keymesh_wire::body::{Body, KeyState, KeyStateChange, Loan};
+use keymesh_mesh::state::TenantState;
+use keymesh_wire::body::{Body, Inheritance, KeyState, KeyStateChange, Loan, NewFleet};
 use keymesh_wire::disks::{Content, DiskClaim, DiskReport, Wish};
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::time::WallTime;
 
 use crate::agents::request_id;
+use crate::cloud;
 use crate::workload::Run;
-use crate::workload::disasters::TENANT;
+use crate::workload::disasters::{BRIEFLY, Step, TENANT};
 
 /// The end of every loan that lasts. No run reaches it, so the oracle needs no clock for loans.
 const LOAN_END: WallTime = WallTime(4_000_000_000_000);
@@ -27,6 +29,49 @@ impl Run {
             5 => self.claim_without_proof(node, other, key),
             _ => self.request_key(node, other, key, Default::default()),
         }
+    }
+
+    /// Lends the key of a new machine to another one, which then opens it.
+    pub(in crate::workload) fn lend_disk(&mut self, node: usize) -> Step {
+        let Some([owner, borrower]) = self.launch_lasting(node, &[])? else { return Ok(()) };
+        let key = self.own_key(owner, 1);
+        self.decide(node, self.document(), &Body::LendKey(Loan::new(key, self.owner(borrower), LOAN_END)))?;
+        self.pass(2_000);
+        self.request_key(node, borrower, key, Default::default());
+        Ok(())
+    }
+
+    /// Destroys a key for lack of use, although its owner runs.
+    pub(in crate::workload) fn want_unused_key(&mut self, node: usize) -> Step {
+        let Some([owner]) = self.launch_lasting(node, &[])? else { return Ok(()) };
+        let key = self.own_key(owner, 1);
+        self.destroy_unused(node, key).ok_or_else(|| format!("liveness: the admins cannot destroy {key}"))?;
+        let is =
+            |wanted: KeyState| move |state: &TenantState| state.keys.get(&key).is_some_and(|key| key.state == wanted);
+        self.wait_for_tenant(node, "the unused key is withheld", |state| !is(KeyState::Active)(state))?;
+        self.report(owner, Content::Presence(vec![key]), &self.hosts(self.document()));
+        self.wait_for_tenant(node, "the destruction of a wanted key stops", is(KeyState::Suspended))
+    }
+
+    /// Gives the fleet `web` a long term, a high limit and these `rules`, and launches machines in it. Returns `None` if there are
+    /// no fleets, or if a machine gets no key, because too few custodians may be left.
+    pub(super) fn launch_lasting<const N: usize>(&mut self, node: usize, rules: &[Body]) -> Step<Option<[usize; N]>> {
+        let Some(keyring) = self.fleets.keyring else { return Ok(None) };
+        let fleet = NewFleet { hourly: 100, term: Inheritance::LONGEST, ..cloud::fleet("web", "web", keyring) };
+        for body in [&Body::SetFleet(fleet)].into_iter().chain(rules) {
+            self.decide(node, self.document(), body)?;
+        }
+        self.pass(2_000);
+        let members: [usize; N] = std::array::from_fn(|place| self.fleets.members.len() + place);
+        (0..N).for_each(|_| self.launch(node, "web"));
+        self.pass(3_000);
+        let keys = members.map(|member| self.own_key(member, 1));
+        let has_all = |state: &TenantState| keys.iter().all(|key| state.keys.contains_key(key));
+        if !self.until(BRIEFLY, |run| run.state(node, TENANT).is_some_and(has_all)) {
+            self.count("rare acts left out, because a new machine has no key");
+            return Ok(None);
+        }
+        Ok(Some(members))
     }
 
     /// Lets all admins sign a destruction, which its author then declares to be for lack of use.

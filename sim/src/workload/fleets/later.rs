@@ -63,7 +63,11 @@ impl Run {
             self.pass(1_000);
             self.insist(|run| run.renew_now(node, member))
                 .map_err(|why| format!("liveness: {instance} cannot renew at n{}: {why}", node + 1))?;
-            for own in facts.own_versions.values().flatten().filter(|own| own.vote.agent == agent) {
+            let owner = Some(self.owner(member));
+            let owns = |key: &KeyId| facts.keys.get(key).is_some_and(|key| key.owner == owner);
+            for own in
+                facts.own_versions.values().flatten().filter(|own| own.vote.agent == agent || owns(&own.vote.key))
+            {
                 let (key, version) = (own.vote.key, own.vote.version.version);
                 self.insist(|run| run.open_own(node, member, (key, version)))
                     .map_err(|why| format!("I11: {instance} cannot open version {version} of {key}: {why}"))?;

@@ -166,7 +166,10 @@ fn a_wanted_key_is_not_erased_for_lack_of_use() {
 fn move_disk(seed: u64) -> Vec<String> {
     violations_of(|run| {
         (0..seed).for_each(|_| _ = run.place(2));
-        run.move_disk(seed % 2 == 1).unwrap_or_else(|violation| run.world.violation(violation));
+        match run.move_disk(0, seed % 2 == 1) {
+            Ok(()) => assert!(run.world.monitor.model.kinds_in_effect(0, &run.document()).contains("VoteTransfer")),
+            Err(violation) => run.world.violation(violation),
+        }
     })
 }
 
