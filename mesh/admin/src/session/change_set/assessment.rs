@@ -8,6 +8,7 @@ use keymesh_advisor::effects::Warning;
 use keymesh_advisor::survival::Basis;
 use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
+use keymesh_wire::ids::RootId;
 use keymesh_wire::kinds::EndorsementRule;
 
 use super::{BaseState, ChangeSet};
@@ -59,7 +60,12 @@ impl<G: BaseState> ChangeSet<G> {
     /// Warns if the mesh survives fewer losses after all decisions of the set.
     pub(crate) fn warn_of_lost_redundancy(&self, env: &Env) {
         if let Some(before) = &self.state_before {
-            lost_redundancy::warn(env, before, &Vec::from_iter(self.unsent().filter_map(|one| one.body())));
+            // Admins can endorse a live root again, although the custodians in its proposal may have left.
+            let new = self.unsent().filter(|one| match &**before {
+                DocumentState::Tenant(tenant) => tenant.live_roots().all(|root| root.id != RootId::from(one.id())),
+                DocumentState::Mesh(_) => true,
+            });
+            lost_redundancy::warn(env, before, &Vec::from_iter(new.filter_map(|one| one.body())));
         }
     }
 
