@@ -8,7 +8,6 @@ mod pykmip;
 mod tangd;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,8 +23,8 @@ use self::pykmip::PyKmip;
 use self::tangd::Tangd;
 use crate::error::BenchError;
 use crate::figures::{Figures, Row, tenth};
-use crate::live::cpu_time;
-use crate::peers::load::{Ask, Round, turn};
+use crate::live::node_pids;
+use crate::peers::load::{Ask, Round, turn, turn_with_costs};
 
 /// The lease time of the mesh's leased keyring, which no client uses.
 const LEASE: Duration = Duration::from_secs(60);
@@ -196,27 +195,15 @@ impl GatewayBench {
 
     /// Measures the gateway, and the processor time of gateway and nodes.
     fn turn(&self, request: &'static str, clients: Vec<Ask<'_>>) -> Result<ProtocolFigures, BenchError> {
-        let answered = &AtomicUsize::new(0);
-        let counted = clients.into_iter().map(|mut ask| -> Ask<'_> {
-            Box::new(move || {
-                ask()?;
-                answered.fetch_add(1, Ordering::Relaxed);
-                Ok(())
-            })
-        });
-        let nodes = || self.mesh.net.nodes.iter().filter_map(|node| node.pid()).map(cpu_time).sum::<Duration>();
-        let gateway = || self.site.gateways[0].pid().map(cpu_time).unwrap_or_default();
-        let (gateway_before, nodes_before) = (gateway(), nodes());
-        let answers = turn(counted.collect(), self.length)?;
-        // Requests before and after the measured time also took processor time, so they count here.
-        let answered = answered.load(Ordering::Relaxed).max(1) as f64;
-        let each = |took: Duration| tenth(took.as_secs_f64() * 1e6 / answered);
+        let gateway = self.site.gateways[0].pid().ok_or(BenchError::Unexpected("the gateway has stopped"))?;
+        let processes = [vec![gateway], node_pids(&self.mesh.net)].concat();
+        let (answers, costs) = turn_with_costs(clients, self.length, &processes)?;
         Ok(ProtocolFigures {
             request,
             reconnects: true,
             gateway: answers,
-            gateway_cpu_us: each(gateway().saturating_sub(gateway_before)),
-            nodes_cpu_us: each(nodes().saturating_sub(nodes_before)),
+            gateway_cpu_us: costs[0],
+            nodes_cpu_us: tenth(costs[1..].iter().sum()),
             peer: None,
         })
     }

@@ -102,7 +102,7 @@ impl Mesh {
 
     /// Returns the total processor time of all nodes so far.
     pub fn cpu_time(&self) -> Duration {
-        self.net.nodes.iter().filter_map(|node| node.pid()).map(cpu_time).sum()
+        node_pids(&self.net).into_iter().map(cpu_time).sum()
     }
 
     /// Opens a session for `who` with a node.
@@ -274,6 +274,11 @@ impl Mesh {
             }
         }
     }
+}
+
+/// Returns the process ids of the nodes that run.
+pub(crate) fn node_pids(net: &Testnet) -> Vec<u32> {
+    net.nodes.iter().filter_map(|node| node.pid()).collect()
 }
 
 /// Returns the processor time of all threads of a process so far, rounded to 10 ms, or zero if the kernel does not

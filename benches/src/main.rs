@@ -194,10 +194,10 @@ enum Command {
         #[arg(long, value_name = "PROGRAM", conflicts_with = "vault")]
         rvault: Option<PathBuf>,
         /// Measure for this many seconds in each turn
-        #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..))]
+        #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..))]
         seconds: u64,
         /// Measure each of the two this many times
-        #[arg(long, default_value_t = 3, value_parser = at_least_one())]
+        #[arg(long, default_value_t = 5, value_parser = at_least_one())]
         rounds: usize,
     },
     /// Measure a gateway's protocols, compared with PyKMIP's server and tangd

@@ -3,7 +3,7 @@
 //! A read of a secret from [`vault`] or [`rusty_vault`] is compared with a release: both use TLS to one process and
 //! return one secret to an authenticated client. A release also syncs its audit record first. Vault writes its records
 //! without a sync, and RustyVault writes none. Both servers run all the time, but only one is queried at a time. The
-//! short turns alternate, so that slow phases of the machine affect both.
+//! turns alternate, so that slow phases of the machine affect both.
 //!
 //! The same reads are compared with releases of a quorum key, for which three of five nodes each sync a record. Vault is also
 //! compared with a gateway, in [`transit`].
@@ -14,6 +14,7 @@ mod server;
 mod transit;
 mod vault;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +23,14 @@ use keymesh_agent::client::request_for;
 use keymesh_wire::sign::Identity;
 use serde::Serialize;
 
-use self::load::{Ask, Round, turn};
+use self::load::{Ask, Round, turn_with_costs};
 use self::rusty_vault::RustyVault;
+use self::server::Server;
 use self::transit::Gateway;
 use self::vault::Vault;
 use crate::error::BenchError;
 use crate::figures::{Figures, Row, hundredth};
-use crate::live::Mesh;
+use crate::live::{Mesh, node_pids};
 use crate::people::{Keys, Tenant};
 use crate::quorum::{key_request, release_once};
 use crate::release::wait_for_first_release;
@@ -47,8 +49,7 @@ pub enum Program {
 
 /// Another key manager that runs, with one secret.
 trait Peer: Sync {
-    /// Returns its name and version.
-    fn version(&self) -> &str;
+    fn server(&self) -> &Server;
     /// Returns a client that reads the secret on one connection.
     fn kept(&self) -> Result<Ask<'_>, BenchError>;
     /// Connects, proves an identity, and reads the secret.
@@ -86,6 +87,55 @@ pub struct Sides {
     pub keymesh: Round,
     /// The other key manager's answers.
     pub peer: Round,
+    /// The processor time of keymesh's busiest node or gateway for each answer.
+    keymesh_cpu_us: Spread,
+    /// The same for the other key manager's server.
+    peer_cpu_us: Spread,
+    /// keymesh's rate, divided by the other key manager's rate in the following turn.
+    ratio: Spread,
+}
+
+/// One figure over all turns.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+struct Spread {
+    min: f64,
+    median: f64,
+    max: f64,
+}
+
+impl Spread {
+    /// Summarises at least one value.
+    fn of(values: impl Iterator<Item = f64>) -> Self {
+        let mut values = Vec::from_iter(values.map(hundredth));
+        values.sort_by(f64::total_cmp);
+        Self { min: values[0], median: values[values.len() / 2], max: values[values.len() - 1] }
+    }
+}
+
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({} to {})", self.median, self.min, self.max)
+    }
+}
+
+/// The results of one turn, with the processor time of each server for one answer.
+type Turn = (Round, Vec<f64>);
+
+impl Sides {
+    fn compare(connections: usize, ours: &[Turn], theirs: &[Turn]) -> Self {
+        let busiest =
+            |turns: &[Turn]| Spread::of(turns.iter().map(|(_, costs)| costs.iter().copied().fold(0.0, f64::max)));
+        let ratios = ours.iter().zip(theirs).map(|((our, _), (their, _))| our.per_s / their.per_s);
+        Self {
+            connections,
+            reconnects: false,
+            keymesh: median(ours),
+            peer: median(theirs),
+            keymesh_cpu_us: busiest(ours),
+            peer_cpu_us: busiest(theirs),
+            ratio: Spread::of(ratios),
+        }
+    }
 }
 
 /// Compares keymesh with another key manager, in `rounds` turns of `length` for each.
@@ -99,8 +149,9 @@ pub fn measure(
     length: Duration,
     rounds: usize,
 ) -> Result<PeerFigures, BenchError> {
-    let turns = Turns { length, rounds };
+    let turns = |our_pids: Vec<u32>, their_pid: u32| Turns { length, rounds, our_pids, their_pid };
     let compare_releases = |peer: &dyn Peer| -> Result<PeerFigures, BenchError> {
+        let turns = turns(node_pids(&mesh.net), peer.server().process.pid());
         let node = mesh.nearest()?;
         let (key, request) = (keys.leased, &key_request(&mut mesh.client(node)?, mesh, tenant, keys, agent)?);
         wait_for_first_release(&mut mesh.session(node, agent, tenant)?, key)?;
@@ -123,7 +174,7 @@ pub fn measure(
             Ok(Box::new(move || release_once(&mut mesh.client(node)?, request, agent).map(drop)))
         };
         Ok(PeerFigures {
-            peer: peer.version().to_owned(),
+            peer: peer.server().version.clone(),
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
             seconds: length.as_secs(),
             rounds,
@@ -138,6 +189,7 @@ pub fn measure(
             let vault = Vault::start(program, &mesh.net.dir)?;
             let figures = compare_releases(&vault)?;
             let gateway = Gateway::start(mesh.net.binaries.clone())?;
+            let turns = turns(gateway.pids(), vault.server().process.pid());
             Ok(PeerFigures { transit: turns.kept(&|| gateway.decryption(), &|| vault.decryption())?, ..figures })
         }
     }
@@ -145,40 +197,46 @@ pub fn measure(
 
 type Make<'m, 'a> = &'m dyn Fn() -> Result<Ask<'a>, BenchError>;
 
-/// The length and the number of the turns that each side gets.
-#[derive(Debug, Clone, Copy)]
+/// The length and the number of the turns that each side gets, and the servers of both sides.
+#[derive(Debug)]
 struct Turns {
     length: Duration,
     rounds: usize,
+    our_pids: Vec<u32>,
+    their_pid: u32,
 }
 
 impl Turns {
     /// Compares releases with reads, on kept connections and on new ones.
-    fn with_reads(self, kept: Make<'_, '_>, new: Make<'_, '_>, peer: &dyn Peer) -> Result<Vec<Sides>, BenchError> {
+    fn with_reads(&self, kept: Make<'_, '_>, new: Make<'_, '_>, peer: &dyn Peer) -> Result<Vec<Sides>, BenchError> {
         let mut sides = self.kept(kept, &|| peer.kept())?;
         let read_after_reconnect = || -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.reconnect())) };
         sides.push(Sides { reconnects: true, ..self.alternate(RECONNECTING_CLIENTS, new, &read_after_reconnect)? });
         Ok(sides)
     }
 
-    fn kept(self, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Vec<Sides>, BenchError> {
+    fn kept(&self, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Vec<Sides>, BenchError> {
         KEPT.into_iter().map(|connections| self.alternate(connections, ours, theirs)).collect()
     }
 
     /// Alternates between both, and returns the median turn of each.
-    fn alternate(self, connections: usize, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Sides, BenchError> {
+    fn alternate(&self, connections: usize, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Sides, BenchError> {
         let (mut our, mut their) = (Vec::new(), Vec::new());
+        let turn = |make: Make<'_, '_>, pids: &[u32]| {
+            turn_with_costs((0..connections).map(|_| make()).collect::<Result<_, _>>()?, self.length, pids)
+        };
         for _ in 0..self.rounds.max(1) {
-            our.push(turn((0..connections).map(|_| ours()).collect::<Result<_, _>>()?, self.length)?);
-            their.push(turn((0..connections).map(|_| theirs()).collect::<Result<_, _>>()?, self.length)?);
+            our.push(turn(ours, &self.our_pids)?);
+            their.push(turn(theirs, &[self.their_pid])?);
         }
-        Ok(Sides { connections, reconnects: false, keymesh: median(our), peer: median(their) })
+        Ok(Sides::compare(connections, &our, &their))
     }
 }
 
-fn median(mut turns: Vec<Round>) -> Round {
-    turns.sort_by(|one, other| one.per_s.total_cmp(&other.per_s));
-    turns.swap_remove(turns.len() / 2)
+fn median(turns: &[Turn]) -> Round {
+    let mut rounds = Vec::from_iter(turns.iter().map(|(round, _)| round));
+    rounds.sort_by(|one, other| one.per_s.total_cmp(&other.per_s));
+    rounds[rounds.len() / 2].clone()
 }
 
 impl Figures for PeerFigures {
@@ -190,12 +248,28 @@ impl Figures for PeerFigures {
         {
             for sides in all {
                 let how = if sides.reconnects { "connections, reopened each time" } else { "persistent connections" };
-                let ratio = hundredth(sides.keymesh.per_s / sides.peer.per_s.max(f64::MIN_POSITIVE));
                 rows.push(Row::new(format!("{request}, {} {how}", sides.connections), sides.keymesh.to_string()));
                 rows.push(Row::new(format!("… {}", self.peer), sides.peer.to_string()));
-                rows.push(Row::new("… keymesh's answers for each of these", ratio.to_string()));
+                rows.push(Row::new("… keymesh's answers for each of these", sides.ratio.to_string()));
+                let costs = format!("{} against {}", sides.keymesh_cpu_us, sides.peer_cpu_us);
+                rows.push(Row::new("… busiest server's processor time per answer, µs", costs));
             }
         }
         rows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ratios_compare_adjacent_turns_and_costs_count_the_busiest_server() {
+        let turn = |per_s, costs: &[f64]| (Round { per_s, p50_us: 0.0, p99_us: 0.0 }, costs.to_vec());
+        let ours = [turn(400.0, &[5.0, 30.0]), turn(100.0, &[20.0, 5.0]), turn(300.0, &[10.0, 5.0])];
+        let theirs = [200.0, 25.0, 300.0].map(|per_s| turn(per_s, &[70.0]));
+        let sides = Sides::compare(8, &ours, &theirs);
+        assert_eq!(sides.ratio, Spread { min: 1.0, median: 2.0, max: 4.0 });
+        assert_eq!(sides.keymesh_cpu_us, Spread { min: 10.0, median: 20.0, max: 30.0 });
     }
 }

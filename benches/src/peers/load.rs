@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Barrier;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use serde::Serialize;
 
 use crate::error::BenchError;
 use crate::figures::{Samples, tenth};
+use crate::live::cpu_time;
 
 /// Sends one request and returns once its answer has arrived.
 pub(crate) type Ask<'a> = Box<dyn FnMut() -> Result<(), BenchError> + Send + 'a>;
@@ -50,6 +52,28 @@ pub(crate) fn turn(asks: Vec<Ask<'_>>, length: Duration) -> Result<Round, BenchE
     runs.into_iter().for_each(|run| samples.extend(run));
     let per_s = tenth(samples.len() as f64 / length.as_secs_f64());
     Ok(Round { per_s, p50_us: samples.micros(50), p99_us: samples.micros(99) })
+}
+
+/// Like [`turn`], but also returns the processor time that each of `processes` took for one answer, in microseconds.
+pub(crate) fn turn_with_costs(
+    asks: Vec<Ask<'_>>,
+    length: Duration,
+    processes: &[u32],
+) -> Result<(Round, Vec<f64>), BenchError> {
+    let answered = &AtomicUsize::new(0);
+    let counted = asks.into_iter().map(|mut ask| -> Ask<'_> {
+        Box::new(move || {
+            ask()?;
+            answered.fetch_add(1, Ordering::Relaxed);
+            Ok(())
+        })
+    });
+    let before = Vec::from_iter(processes.iter().copied().map(cpu_time));
+    let round = turn(counted.collect(), length)?;
+    // Requests before and after the measured time also took processor time, so they count here.
+    let answered = answered.load(Ordering::Relaxed).max(1) as f64;
+    let times = processes.iter().zip(before).map(|(pid, before)| cpu_time(*pid).saturating_sub(before));
+    Ok((round, times.map(|time| tenth(time.as_secs_f64() * 1e6 / answered)).collect()))
 }
 
 fn repeat(ask: &mut Ask<'_>, length: Duration) -> Result<Samples, BenchError> {

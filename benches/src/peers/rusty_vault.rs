@@ -33,8 +33,8 @@ impl RustyVault {
 }
 
 impl Peer for RustyVault {
-    fn version(&self) -> &str {
-        &self.server.version
+    fn server(&self) -> &Server {
+        &self.server
     }
 
     fn kept(&self) -> Result<Ask<'_>, BenchError> {

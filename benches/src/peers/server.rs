@@ -40,7 +40,7 @@ pub(super) struct Server {
     pub(super) dir: PathBuf,
     address: SocketAddr,
     tls: Arc<ClientConfig>,
-    _process: Process,
+    pub(super) process: Process,
 }
 
 /// A kept connection.
@@ -77,7 +77,7 @@ impl Server {
             }
             thread::sleep(Duration::from_millis(20));
         }
-        Ok(Self { version, dir, address, tls: tls(certificate)?, _process: process })
+        Ok(Self { version, dir, address, tls: tls(certificate)?, process })
     }
 
     /// Initialises and unseals the server, and returns its root token.

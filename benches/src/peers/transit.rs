@@ -15,6 +15,7 @@ use super::load::Ask;
 use super::server::{Connection, text};
 use super::vault::TOKEN;
 use crate::error::BenchError;
+use crate::live::node_pids;
 
 /// The name of the key.
 pub(super) const KEY: &str = "objects";
@@ -26,8 +27,8 @@ pub(super) struct Gateway {
     client: VaultClient,
     token: String,
     // Ends before the mesh.
-    _site: ClientSite,
-    _mesh: ReadyMesh,
+    site: ClientSite,
+    mesh: ReadyMesh,
 }
 
 impl Gateway {
@@ -36,7 +37,12 @@ impl Gateway {
         let site = ClientSite::start(&mesh.net, &mesh.tenant)?;
         site.wait_answering(&mesh.net)?;
         let client = site.settings.vault_client()?;
-        Ok(Self { token: client.log_in()?, client, _site: site, _mesh: mesh })
+        Ok(Self { token: client.log_in()?, client, site, mesh })
+    }
+
+    /// Returns the process ids of the gateways and the nodes.
+    pub(super) fn pids(&self) -> Vec<u32> {
+        self.site.gateways.iter().filter_map(|gateway| gateway.pid()).chain(node_pids(&self.mesh.net)).collect()
     }
 
     pub(super) fn decryption(&self) -> Result<Ask<'_>, BenchError> {

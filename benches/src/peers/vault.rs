@@ -82,8 +82,8 @@ impl Vault {
 }
 
 impl Peer for Vault {
-    fn version(&self) -> &str {
-        &self.server.version
+    fn server(&self) -> &Server {
+        &self.server
     }
 
     fn kept(&self) -> Result<Ask<'_>, BenchError> {
