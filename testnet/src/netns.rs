@@ -54,9 +54,15 @@ impl Namespace {
     /// # Panics
     /// If the thread cannot return to its namespace.
     pub fn within<T>(&self, act: impl FnOnce() -> T) -> Result<T, TestnetError> {
-        let _back = Back(Self::current()?);
-        self.enter()?;
+        let _entered = self.enter_temporarily()?;
         Ok(act())
+    }
+
+    /// Moves the calling thread into the namespace until it drops the result.
+    pub(crate) fn enter_temporarily(&self) -> Result<Entered, TestnetError> {
+        let previous = Self::current()?;
+        self.enter()?;
+        Ok(Entered { previous })
     }
 
     /// Moves the calling thread, and all threads and processes that it starts later, into the namespace.
@@ -69,11 +75,14 @@ impl Namespace {
 }
 
 /// Returns the thread to its namespace, even after a panic.
-struct Back(Namespace);
+#[derive(Debug)]
+pub(crate) struct Entered {
+    previous: Namespace,
+}
 
-impl Drop for Back {
+impl Drop for Entered {
     fn drop(&mut self) {
-        self.0.enter().expect("a thread may return to its namespace");
+        self.previous.enter().expect("a thread may return to its namespace");
     }
 }
 

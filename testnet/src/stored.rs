@@ -1,6 +1,7 @@
 //! A mesh that a release left on disk: an archive with three stopped nodes, the files of their users, and one agent.
 //!
-//! The nodes listen on the loopback ports in their configurations, so only one stored mesh runs at a time.
+//! The nodes listen on the loopback ports in their configurations. So the thread that starts a mesh enters a new
+//! network namespace until the mesh ends. Without that right, only one stored mesh runs at a time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::binaries::Binaries;
 use crate::error::TestnetError;
+use crate::netns::{Entered, Namespace};
 use crate::process::Process;
 use crate::testnet::{RESPONSE_TIME, TIMEOUT};
 use crate::tool::Tool;
@@ -28,11 +30,32 @@ pub struct StoredMesh {
     nodes: Vec<Process>,
     _metadata: Process,
     _temporary: TempDir,
-    _ports: MutexGuard<'static, ()>,
+    _ports: Ports,
 }
 
-/// Held while a stored mesh of this process runs.
-static PORTS: Mutex<()> = Mutex::new(());
+/// The exclusive use of the ports of stored meshes.
+#[derive(Debug)]
+enum Ports {
+    Isolated { _namespace: Entered },
+    Shared { _lock: MutexGuard<'static, ()> },
+}
+
+impl Ports {
+    fn reserve() -> Result<Self, TestnetError> {
+        static SHARED: Mutex<()> = Mutex::new(());
+        match Namespace::new() {
+            Err(TestnetError::Unprivileged { .. }) => {
+                Ok(Self::Shared { _lock: SHARED.lock().unwrap_or_else(PoisonError::into_inner) })
+            }
+            namespace => {
+                packages::ensure("ip", "iproute2")?;
+                let entered = namespace?.enter_temporarily()?;
+                let answer = Tool::new(Path::new("ip"), Path::new("/dev/null")).run(["link", "set", "lo", "up"])?;
+                if answer.succeeded() { Ok(Self::Isolated { _namespace: entered }) } else { Err(answer.failed()) }
+            }
+        }
+    }
+}
 
 impl StoredMesh {
     /// Unpacks `archive` and starts its nodes and its metadata service with `binaries`.
@@ -50,7 +73,7 @@ impl StoredMesh {
     pub fn start_with(binaries: &Binaries, archive: &Path, settings: &[(&str, &str)]) -> Result<Self, TestnetError> {
         packages::ensure("cryptsetup", "cryptsetup-bin")?;
         packages::ensure("xz", "xz-utils")?;
-        let ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+        let ports = Ports::reserve()?;
         let temporary = tempfile::tempdir().map_err(TestnetError::io("make", "a temporary directory"))?;
         let folder = temporary.path().to_owned();
         let log = folder.join("commands.log");
