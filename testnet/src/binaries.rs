@@ -166,7 +166,12 @@ pub(crate) fn profile() -> String {
 /// Returns the checkout. Cargo passes its current path to the programs that it runs; the path at compile time may be
 /// outdated.
 pub fn workspace() -> PathBuf {
-    let package = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| env!("CARGO_MANIFEST_DIR").into(), PathBuf::from);
+    // A release must not contain a path of the machine that built it.
+    const BUILT_IN: &str = match option_env!("KEYMESH_COMMIT") {
+        Some(_) => "/keymesh/testnet",
+        None => env!("CARGO_MANIFEST_DIR"),
+    };
+    let package = env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| BUILT_IN.into(), PathBuf::from);
     package.join("..")
 }
 
