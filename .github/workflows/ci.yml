@@ -11,7 +11,8 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    # Without micromamba, the programs for the manual are compiled, too.
+    timeout-minutes: 120
     # The tests need root for namespaces and loop devices, and Debian's packages for their guests.
     container:
       image: rust:1-bookworm

@@ -28,6 +28,8 @@ use tokio_rustls::TlsAcceptor;
 pub const IN_GUEST: &str = "10.0.2.100";
 /// The content of a file with credentials.
 pub const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n";
+/// The id of the access key that may only write.
+pub(crate) const WRITER: &str = "node";
 /// The number of names in one page of a listing.
 const PAGE: usize = 1000;
 /// The first byte of a TLS handshake.
@@ -51,6 +53,8 @@ pub struct StoreState {
     pub lacks_conditions: bool,
     /// The time that each request takes.
     pub delay: Duration,
+    /// Requests wait while this is true.
+    pub(crate) hangs: bool,
     /// The number of requests so far, by method.
     pub requests: BTreeMap<String, usize>,
 }
@@ -68,6 +72,9 @@ impl ImitatedStore {
         let router = Router::new().fallback(move |request: Parts, body: Bytes| async move {
             let delay = lock(&shared).delay;
             tokio::time::sleep(delay).await;
+            while lock(&shared).hangs {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
             let (status, body) =
                 lock(&shared).answer(&request, &body).map_or_else(refusal, |body| (StatusCode::OK, body));
             let headers =
@@ -97,6 +104,11 @@ impl StoreState {
         *self.requests.entry(request.method.to_string()).or_default() += 1;
         if let Some((_, status, code)) = self.refusal.as_ref().filter(|(method, ..)| *method == request.method) {
             return Err((*status, code));
+        }
+        let authorization = request.headers.get("authorization").and_then(|value| value.to_str().ok());
+        let is_writer = authorization.is_some_and(|value| value.contains(&format!("Credential={WRITER}/")));
+        if is_writer && request.method != Method::PUT {
+            return Err((403, "AccessDenied"));
         }
         match (request.method.as_str(), request.uri.path().splitn(3, '/').nth(2)) {
             ("PUT", _) if self.lacks_conditions && request.headers.contains_key("if-none-match") => {

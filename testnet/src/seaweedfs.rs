@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::binaries::workspace;
 use crate::error::TestnetError;
+use crate::imitated_store::WRITER;
 use crate::ports;
 use crate::process::Process;
 
@@ -31,18 +32,18 @@ impl SeaweedFs {
     pub fn start(dir: &Path) -> Result<Self, TestnetError> {
         let (data, identities) = (dir.join("data"), dir.join("s3.json"));
         fs::create_dir_all(&data).map_err(TestnetError::io("create", &data))?;
-        let write = |path: &Path, text: String| fs::write(path, text).map_err(TestnetError::io("write", path));
         let mut users = Vec::new();
         for (name, actions) in [
-            ("node", vec![format!("Write:{BUCKET}")]),
+            (WRITER, vec![format!("Write:{BUCKET}")]),
             ("pruner", ["Admin", "Read", "List", "Write"].map(String::from).into()),
         ] {
             users.push(
                 json!({"name": name, "credentials": [{"accessKey": name, "secretKey": "test"}], "actions": actions}),
             );
-            write(&dir.join(name), format!("AWS_ACCESS_KEY_ID={name}\nAWS_SECRET_ACCESS_KEY=test\n"))?;
         }
-        write(&identities, json!({"identities": users}).to_string())?;
+        fs::write(&identities, json!({"identities": users}).to_string())
+            .map_err(TestnetError::io("write", &identities))?;
+        write_credentials(dir)?;
 
         let mut command = Command::new(program()?);
         command.current_dir(dir).args([
@@ -93,21 +94,41 @@ impl SeaweedFs {
 
     /// Returns the location of backups, with the credentials of a user.
     pub fn location(&self, user: &str) -> String {
-        format!("s3://{BUCKET}/keymesh?endpoint=http://{}&credentials={}", self.address, self.dir.join(user).display())
+        location(self.address, &self.dir.join(user))
     }
+}
+
+/// Writes a file with credentials for each user.
+pub(crate) fn write_credentials(dir: &Path) -> Result<(), TestnetError> {
+    [WRITER, "pruner"].into_iter().try_for_each(|user| {
+        let text = format!("AWS_ACCESS_KEY_ID={user}\nAWS_SECRET_ACCESS_KEY=test\n");
+        fs::write(dir.join(user), text).map_err(TestnetError::io("write", dir.join(user)))
+    })
+}
+
+pub(crate) fn location(address: SocketAddr, credentials: &Path) -> String {
+    format!("s3://{BUCKET}/keymesh?endpoint=http://{address}&credentials={}", credentials.display())
+}
+
+/// Returns true if this machine has SeaweedFS, or the program that installs it.
+pub(crate) fn is_available() -> bool {
+    succeeds(Command::new("weed").arg("version")) || succeeds(Command::new("micromamba").arg("--version"))
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    command.stdin(Stdio::null()).output().is_ok_and(|done| done.status.success())
 }
 
 /// Returns the program `weed`. Debian has no package with it, so this installs it from conda-forge if necessary.
 fn program() -> Result<PathBuf, TestnetError> {
-    let run = |command: &mut Command| command.stdin(Stdio::null()).output().is_ok_and(|done| done.status.success());
     let prefix = workspace().join("target/seaweedfs");
     let installed = prefix.join("bin/weed");
-    if run(Command::new("weed").arg("version")) {
+    if succeeds(Command::new("weed").arg("version")) {
         return Ok("weed".into());
     }
     let mut install = Command::new("micromamba");
     install.args(["create", "-y", "-q", "-c", "conda-forge", "seaweedfs", "-p"]).arg(&prefix);
-    match installed.is_file() || run(&mut install) {
+    match installed.is_file() || succeeds(&mut install) {
         true => Ok(installed),
         false => Err(TestnetError::Unexpected(
             "`weed` is missing; install SeaweedFS, or micromamba, which can fetch it".into(),

@@ -1,6 +1,8 @@
 //! Nodes back up continuously to a bucket of S3, with the right to write only. The bucket hangs, is pruned, and then is all that is
 //! left of the mesh. The disks of a growing fleet wait for it, and open again after the restore.
 
+mod store;
+
 use std::fs;
 use std::path::Path;
 use std::thread;
@@ -8,13 +10,13 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
+use self::store::Store;
 use super::ScenarioSteps;
 use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::error::{TestnetError, promised};
 use crate::fleet::{Account, FleetMachine};
 use crate::metadata::wall_now;
 use crate::report::Step;
-use crate::seaweedfs::SeaweedFs;
 use crate::testnet::{TIMEOUT, Testnet};
 use crate::tool::Json;
 use crate::topology::{Place, THREE_NODES};
@@ -29,7 +31,7 @@ const INSTANCE: &str = "i-0aaaaaaaaaaaaaaa1";
 /// State that the steps share.
 #[derive(Debug)]
 pub struct ContinuousBackup {
-    store: Option<SeaweedFs>,
+    store: Option<Store>,
     mesh: ScenarioMesh,
     key: String,
     /// The members of the fleet that have a volume.
@@ -53,7 +55,7 @@ impl ScenarioSteps for ContinuousBackup {
 }
 
 impl ContinuousBackup {
-    fn store(&mut self) -> &mut SeaweedFs {
+    fn store(&mut self) -> &mut Store {
         self.store.as_mut().expect("the first step starts it")
     }
 
@@ -115,8 +117,8 @@ const MESH: Step<ContinuousBackup> = Step {
     name: "mesh",
     title: "Three nodes back up to a bucket, which they cannot read",
     run: |scenario, report| {
-        let store = scenario.store.insert(SeaweedFs::start(&scenario.mesh.net.dir.join("store"))?);
-        scenario.mesh.net.wait("the object store", TIMEOUT, || Ok(store.create_bucket()))?;
+        let store = scenario.store.insert(Store::start(&scenario.mesh.net)?);
+        report.say(format!("the store is {}", store.description()));
         let (location, key) = (store.location("node"), scenario.file("safe.holder-key"));
         let card = scenario.mesh.net.cli().json(["holder", "new", "safe", "--out", &key])?.text("/card")?;
         for node in &mut scenario.mesh.net.nodes {
@@ -167,7 +169,7 @@ const HANG: Step<ContinuousBackup> = Step {
     name: "hang",
     title: "The bucket hangs: releases continue, a new disk waits, the status warns, and the nodes catch up afterwards",
     run: |scenario, report| {
-        scenario.store().process.pause();
+        scenario.store().pause();
         scenario.mesh.run_as_admin(&["key", "create", "payments/vault/during-outage"])?;
         scenario.mesh.released(&scenario.mesh.net.all(), &scenario.key, "quorum")?;
         scenario.members[0].agent.json(TEST)?;
@@ -180,7 +182,7 @@ const HANG: Step<ContinuousBackup> = Step {
         scenario.wait_for_status("the number of keys without a backup", counts)?;
         let has_volume = fs::read(machine.dir.join("data.img")).is_ok_and(|disk| disk.starts_with(b"LUKS"));
         promised!(!joining.is_finished() && !has_volume, "a disk did not wait for the backup");
-        scenario.store().process.resume();
+        scenario.store().resume();
         let joined = joining.join().expect("no panic")?;
         promised!(
             joined.stderr.contains("to be in a backup"),

@@ -20,7 +20,7 @@ use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::search::{self, Needle};
 use keymesh_testnet::testnet::TIMEOUT;
-use keymesh_testnet::wait;
+use keymesh_testnet::{packages, wait};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::request::Receipt;
 
@@ -174,6 +174,7 @@ fn no_key_lies_outside_the_pages_for_secrets() {
 
     // A core dump of a service that has not disabled them, if the system writes core dumps to the working directory.
     let mut service = Subject::start(&prepared, folder.path());
+    packages::ensure("kill", "procps").expect("kill is here or can be installed");
     let killed = Command::new("kill").args(["-ABRT", &service.process.id().to_string()]).status().expect("it runs");
     assert!(killed.success());
     service.process.wait().expect("it ends");

@@ -503,6 +503,7 @@ fn the_configuration_can_be_used_from_every_directory(fixture: &Fixture) {
 fn an_instance_works_without_its_metadata_service(fixture: &Fixture) {
     let file = fixture.path("no-metadata.img");
     succeeds(&fixture.format(&file, &[]));
+    packages::ensure("kill", "procps").expect("kill is here or can be installed");
     run("kill", &[OsStr::new(&fixture.prepared.instance.metadata_pid().to_string())]);
     let unlock = [&words(&["volume", "unlock", "--test", "--file"])[..], &[file.as_os_str()]].concat();
     let show = [&words(&["volume", "show", "--file"])[..], &[file.as_os_str()]].concat();
