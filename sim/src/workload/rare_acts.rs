@@ -44,7 +44,7 @@ const ACTS: [(&str, u64, Act); 11] = [
         run.move_disk(node, lists)
     }),
     ("agents are copied and replaced", 700, Run::copy_and_replace_agents),
-    ("a key is erased", 700, |run, node| {
+    ("a key is destroyed", 700, |run, node| {
         run.destroy_yesterday(TENANT, node);
         Ok(())
     }),
@@ -68,11 +68,18 @@ impl Run {
             self.world.rng = self.stream(STREAM + 1 + number as u64);
             let Some(node) = self.prepare()? else {
                 self.count("rare acts left out, because too few can decide");
-                break;
+                return Ok(());
             };
-            self.world.trace.note(self.world.at(), format!("rare act: {name}"));
+            self.world.trace.note(self.world.at(), format!("rare act, if possible: {name}"));
             act(self, node)?;
             self.pass(2_000);
+            self.world.check_states();
+        }
+        // Nodes erase a key a day after its block. No disaster may follow, because the checks assume that daily limits never reset.
+        if self.scenario.disasters.is_empty() && self.world.violations().is_empty() {
+            self.world.trace.note(self.world.at(), "all nodes sleep for a day");
+            self.sleep(25 * 3_600_000);
+            self.pass(60_000);
             self.world.check_states();
         }
         Ok(())

@@ -34,7 +34,7 @@ impl Run {
         }
         let core: BTreeSet<usize> =
             self.world.honest().filter(|node| self.world.node(*node).running.is_some()).collect();
-        self.sleep();
+        self.sleep(SLEEP);
         let hosts: Vec<usize> = self.hosts(self.document());
         let Some(&node) = hosts.first() else { return };
         self.open_fleets(node);
@@ -82,17 +82,17 @@ impl Run {
         self.world.monitor.model.facts(node, &self.document())
     }
 
-    /// Stops or suspends all nodes for [`SLEEP`], which is far cheaper than to simulate that time.
-    fn sleep(&mut self) {
+    /// Stops or suspends all nodes for `span` milliseconds, which is far cheaper than to simulate that time.
+    pub(in crate::workload) fn sleep(&mut self, span: u64) {
         let running: Vec<usize> =
             (0..self.world.size()).filter(|node| self.world.node(*node).running.is_some()).collect();
         for node in running {
             match self.world.is_byzantine(node) || draw::chance(&mut self.world.rng, 500) {
-                true => self.world.leave(node, SLEEP),
-                false => self.world.pause(node, SLEEP, Pause::Suspended),
+                true => self.world.leave(node, span),
+                false => self.world.pause(node, span, Pause::Suspended),
             }
         }
-        self.world.run(SLEEP);
+        self.world.run(span);
         self.pass(10_000);
     }
 
