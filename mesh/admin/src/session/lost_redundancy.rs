@@ -1,10 +1,12 @@
 //! Warns of decisions after which the mesh survives fewer losses. The warnings ask nothing, so they delay no revocation.
 
+use std::collections::BTreeSet;
+
 use keymesh_advisor::conditions::Surroundings;
 use keymesh_advisor::survival::{Basis, Loss, Observations, Reserves, Row, Survives};
 use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::TenantId;
+use keymesh_wire::ids::{DocumentId, TenantId};
 
 use super::connect::{self, FetchedDocument, NodeSelection};
 use super::env::Env;
@@ -16,19 +18,24 @@ use crate::report::status::conditions::{observations, surroundings};
 use crate::text::format::printable;
 use crate::warning::WarningKind;
 
-/// Warns of the rows that these proposals of one document would lose. A plan warns only once it is signed, which is after an
-/// approver's confirmation.
+/// Warns of the rows that these proposals would lose. A plan warns only once it is signed, which is after an approver's
+/// confirmation.
 #[doc(hidden)]
 pub fn warn_of_lost_redundancy(env: &Env, listed: &[&PendingProposal]) -> Result<(), AdminError> {
-    let Some(PendingProposal { document, .. }) = listed.first() else { return Ok(()) };
+    let documents = BTreeSet::from_iter(listed.iter().map(|one| one.document));
+    documents.into_iter().try_for_each(|document| warn_in(env, document, listed))
+}
+
+/// Warns of the listed proposals that belong to this document.
+fn warn_in(env: &Env, document: DocumentId, listed: &[&PendingProposal]) -> Result<(), AdminError> {
     let in_document = |held: &FetchedDocument| {
         let decisions = listed.iter().filter_map(|one| held.document.graph().get(&one.statement)?.body());
         warn(env, held.document.state(), &Vec::from_iter(decisions));
     };
-    if *document == env.mesh()?.into() {
+    if document == env.mesh()?.into() {
         return env.mesh_document().map(in_document);
     }
-    let tenant = TenantId::from(*document).to_string();
+    let tenant = TenantId::from(document).to_string();
     let in_part = excerpts::attempt(env, Some(&tenant), |mut part| {
         let undecided = part.undecided()?;
         let chosen =

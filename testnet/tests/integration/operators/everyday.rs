@@ -563,4 +563,18 @@ fn an_approver_sees_a_lost_row_before_the_question() {
     fixture.run(&net.cli_as("bob"), 0, "root reshare --to=2\tof\tn1\tn2");
     let shown = fixture.typed(1, "approve reshare-root", "no\n");
     assert!(shown.contains("cannot spare one node"), "{shown}");
+
+    // One revocation removes an operator and an admin.
+    for (signer, person, place) in [
+        ("founder", "bob", "--mesh"),
+        ("founder", "admin", "--mesh"),
+        ("bob", "admin", "--mesh"),
+        ("admin", "founder", "--tenant=acme"),
+        ("bob", "founder", "--tenant=acme"),
+    ] {
+        fixture.run(&net.cli_as(signer), 0, &format!("admin add {person}={} {place}", net.key_of(person).display()));
+    }
+    fixture.run(&net.cli_as("bob"), 0, "person revoke founder");
+    let shown = fixture.typed(1, "approve founder", "no\n");
+    assert!(shown.contains("cannot spare one operator") && shown.contains("cannot spare one admin"), "{shown}");
 }
