@@ -94,7 +94,7 @@ pub enum Content {
 
 /// A machine's notice that it refuses to format a declared disk, or no longer does. Machines outside of fleets send it, too.
 ///
-/// It travels as a [`Content::Presence`] of two ids that no key has. So it is signed, and nodes that do not know it still forward it.
+/// It travels as a [`Content::Presence`] of two ids that no key has. So it is signed, and needs no further message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FormatNotice {

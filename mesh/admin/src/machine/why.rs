@@ -6,6 +6,7 @@ mod service;
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::conditions;
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
@@ -165,7 +166,14 @@ fn report(
             None => {
                 obstacle = match machine.holders[0].end(clock::best(env)) {
                     Some(end) => Obstacle::after_end(&machine.instance, &end),
-                    None => Obstacle::without_request(&machine.instance),
+                    None => {
+                        let mut refusing = disk::reported(env, part)?.unformatted;
+                        refusing.retain(|instance| *instance == machine.instance);
+                        match conditions::of_unformatted_disks(tenant, &refusing) {
+                            Some(found) => Obstacle::unformatted(&machine.instance, &found, part.tenant().name()),
+                            None => Obstacle::without_request(&machine.instance),
+                        }
+                    }
                 }
             }
         }

@@ -160,6 +160,8 @@ fn the_commands_of_the_readme_declare_disks() {
     single.run(&format!("keymesh-agent {metadata} join db-1.join --disk {device} --mount /srv/data --no-block"));
     single.waits_because("disk format /srv/data");
     scene.until_unformatted(Some("join:db-1"));
+    let why = scene.mesh.net.cli_as("admin").run(["--tenant", "acme", "why", "db-1"]).expect("it runs").printed().value;
+    assert!(why["next"].to_string().contains("disk format"), "{why}");
     scene.admin(&in_readme("keymesh revoke"));
     scene.until_unformatted(None);
     single.run("keymesh-agent disk forget /srv/data; touch /srv/data/file; ! grep srv /etc/fstab /etc/crypttab");
