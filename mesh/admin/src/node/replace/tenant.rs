@@ -370,8 +370,8 @@ impl Tenant<'_> {
     /// Returns the advice to give the present nodes to machines.
     fn updating_machines(&self) -> String {
         format!(
-            "run `keymesh agent config {} --out nodes.toml`, copy nodes.toml and nodes.pins to machines and gateways, and \
-             run `keymesh-agent update-nodes nodes.toml` there",
+            "run `keymesh agent config {} --out nodes.toml` in an empty directory, copy nodes.toml and nodes.pins to \
+             that tenant's machines and gateways, and run `keymesh-agent update-nodes nodes.toml` there",
             self.option()
         )
     }
