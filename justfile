@@ -90,9 +90,10 @@ shrink SOURCE *ARGS:
 explain SOURCE SVG="target/explain.svg":
     cargo run --release -p keymesh-sim -- explain {{SOURCE}} --svg {{SVG}}
 
-# Run many simulated scenarios
+# Run many simulated scenarios; with 100 or more, every kind of statement has to take effect
 sweep FROM="0" TO="500" *ARGS:
-    cargo run --release -p keymesh-sim -- sweep --seeds {{FROM}}..{{TO}} --jobs "$(nproc)" {{ARGS}}
+    cargo run --release -p keymesh-sim -- sweep --seeds {{FROM}}..{{TO}} --jobs "$(nproc)" --rare-acts \
+        $([ $(({{TO}} - {{FROM}})) -lt 100 ] || echo --all-kinds) {{ARGS}}
 
 # Check that the simulator detects every seeded bug of the core and the clients
 mutants JSON="target/mutants.json" *ARGS:

@@ -24,7 +24,7 @@ const SHORTEST_REFRESH: Millis = Millis::seconds(180);
 type Act = fn(&mut Run, usize) -> Step;
 
 /// Each act with its probability in 1,000.
-const ACTS: [(&str, u64, Act); 11] = [
+const ACTS: [(&str, u64, Act); 12] = [
     ("settings change", 700, Run::change_settings),
     ("a deactivation is undone", 700, Run::undo_deactivation),
     ("an admin is suspended briefly", 700, Run::suspend_briefly),
@@ -48,6 +48,7 @@ const ACTS: [(&str, u64, Act); 11] = [
         run.destroy_yesterday(TENANT, node);
         Ok(())
     }),
+    ("a proposal is withdrawn", 700, Run::withdraw_proposal),
 ];
 
 impl Run {
@@ -131,6 +132,17 @@ impl Run {
             self.decide(node, self.document(), &Body::LiftSuspension(suspect))?;
         }
         Ok(())
+    }
+
+    /// Lets an admin propose a change that needs others, and withdraw it.
+    fn withdraw_proposal(&mut self, node: usize) -> Step {
+        let state = self.tenant_at(node)?;
+        if state.admins.len() < 2 {
+            return Ok(());
+        }
+        let proposal = self.sign_alone(node, &Body::SetEndorsements(state.endorsements));
+        self.submit_all(node, &proposal)?;
+        self.decide_alone(node, &Body::Withdraw(proposal[0].id()))
     }
 
     /// Lets admins accept a copied machine, and replace a lost agent.
