@@ -213,6 +213,8 @@ mod tests {
             let examples: Vec<&str> = help.lines().filter(|line| line.starts_with("  keymesh-agent ")).collect();
             assert!(command.has_subcommands() || !examples.is_empty(), "{} has no example", command.get_name());
             for example in examples {
+                // The parser looks users up, and only root exists on every machine.
+                let example = example.replace("--user postgres", "--user root");
                 let words = example.split_whitespace().take_while(|word| !["|", ">", "#"].contains(word));
                 assert!(Cli::try_parse_from(words).is_ok(), "{example}");
             }
