@@ -142,7 +142,8 @@ impl Run {
         }
         let proposal = self.sign_alone(node, &Body::SetEndorsements(state.endorsements));
         self.submit_all(node, &proposal)?;
-        self.decide_alone(node, &Body::Withdraw(proposal[0].id()))
+        // This acts at once, so no block has to follow.
+        self.submit_all(node, &self.sign_alone(node, &Body::Withdraw(proposal[0].id())))
     }
 
     /// Lets admins accept a copied machine, and replace a lost agent.
