@@ -30,7 +30,7 @@ use super::invite::read_invite;
 use super::remove;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure, after_earlier_steps};
-use crate::report::handover::{HandoverReport, Step, StepState, TENANTS_READY};
+use crate::report::handover::{HandoverReport, Readiness, Step, StepState};
 use crate::report::lockout::Role;
 use crate::report::removed_nodes::removed_nodes;
 use crate::report::status::NodeReport;
@@ -217,7 +217,7 @@ impl Run {
 
     /// Reads everything, and admits the successors. The round ends here until that is done.
     fn begin_round(&mut self, env: &mut Env) -> Result<(), AdminError> {
-        (self.report.steps, self.report.afterwards) = Default::default();
+        (self.report.steps, self.report.afterwards, self.report.unconfirmed) = Default::default();
         let (mesh, reports) = (env.mesh_document()?.clone(), query_nodes(env)?.1);
         self.up = surroundings(&reports, BTreeMap::new(), env.now()).up;
         let stuck = without_quorum(&mesh, &self.up);
@@ -296,13 +296,15 @@ impl Run {
 
     /// Returns why a tenant that the user may not read delays the removal. Nodes keep a tenant's document after they were
     /// displaced, and report what it needs only after the removal, so the user has to ask its admins.
-    fn hidden(&self, mesh: &FetchedDocument, stored_at: &BTreeSet<NodeId>) -> Option<String> {
+    fn hidden(&mut self, mesh: &FetchedDocument, stored_at: &BTreeSet<NodeId>) -> Option<String> {
         let is_member = |node: &NodeId| self.nodes.leaves(node) && mesh.mesh().nodes.contains_key(node);
         if stored_at.iter().all(|node| self.nodes.leaves(node)) {
             Some("only nodes that leave store it; its admins must run the command".to_owned())
         } else if stored_at.iter().any(is_member) && !self.command.tenants_ready {
+            self.report.unconfirmed.insert(Readiness::Tenants);
             Some(format!(
-                "your key may not read it; its admins must run the command, and an operator then adds {TENANTS_READY}"
+                "your key may not read it; its admins must run the command, and an operator then adds {}",
+                Readiness::Tenants
             ))
         } else {
             None

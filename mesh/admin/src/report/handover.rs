@@ -1,14 +1,30 @@
 //! The progress of `keymesh node replace`: what is done, and who has to do what next.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use serde::Serialize;
 
 use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::view::View;
 
-/// The options with which a user confirms what the command cannot check. A step that needs one ends its reason with it.
-pub(crate) const MACHINES_READY: &str = "--machines-ready";
-pub(crate) const TENANTS_READY: &str = "--tenants-ready";
+/// A fact that the command cannot check, so that the user has to confirm it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Readiness {
+    Machines,
+    Tenants,
+}
+
+/// Formats the option that confirms it.
+impl fmt::Display for Readiness {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Machines => "--machines-ready",
+            Self::Tenants => "--tenants-ready",
+        })
+    }
+}
 
 /// The result of `keymesh node replace`.
 #[derive(Debug, Default, Serialize)]
@@ -24,6 +40,9 @@ pub struct HandoverReport {
     pub command: String,
     /// Advice for the time after the last step.
     pub afterwards: Vec<String>,
+    /// The confirmations that blocked steps need.
+    #[serde(skip)]
+    pub(crate) unconfirmed: BTreeSet<Readiness>,
 }
 
 /// One step in the mesh or in a tenant.
@@ -57,10 +76,6 @@ pub enum StepState {
 }
 
 impl Step {
-    fn needs(&self, option: &str) -> bool {
-        matches!(&self.state, StepState::Blocked { why } if why.ends_with(option))
-    }
-
     pub(crate) fn text(&self) -> String {
         let line = |mark: &str| format!("{mark}  {}: {}", self.document, self.what);
         let why = match &self.state {
@@ -86,10 +101,7 @@ impl Render for HandoverReport {
             lines.push(format!("\n{leaving} may be erased"));
         } else {
             // The field `command` lacks these options, so that a script that repeats it confirms nothing.
-            let needed = [MACHINES_READY, TENANTS_READY]
-                .into_iter()
-                .filter(|option| self.steps.iter().any(|step| step.needs(option)));
-            let options: String = needed.map(|option| format!(" {option}")).collect();
+            let options: String = self.unconfirmed.iter().map(|option| format!(" {option}")).collect();
             let when = if options.is_empty() { "" } else { ", ONLY AFTER the work above is done" };
             lines.push(format!(
                 "\nNot finished: do not stop or erase {leaving}. To continue{when}:\n  {}{options}",
@@ -133,9 +145,10 @@ mod tests {
 
     #[test]
     fn the_next_command_has_the_option_that_a_step_needs() {
-        let state = StepState::Blocked { why: format!("update the machines, and add {MACHINES_READY}") };
+        let state = StepState::Blocked { why: "a node's error that ends with --tenants-ready".into() };
         let steps = vec![Step { document: "tenant acme".into(), what: "displace n3".into(), state }; 2];
-        let report = HandoverReport { steps, command: "keymesh node replace n3".into(), ..HandoverReport::default() };
+        let (command, unconfirmed) = ("keymesh node replace n3".into(), [Readiness::Machines].into());
+        let report = HandoverReport { steps, command, unconfirmed, ..HandoverReport::default() };
         let text = report.text(&View { width: None, detail: crate::text::view::Detail::Summary });
         assert!(text.ends_with("is done:\n  keymesh node replace n3 --machines-ready"), "{text}");
     }

@@ -12,6 +12,7 @@ use super::{Replacement, names_of};
 use crate::error::AdminError;
 use crate::node::invite::{ensure_distinct, read_invite};
 use crate::node::remove::named_nodes;
+use crate::report::handover::Readiness;
 use crate::session::connect::{self, FetchedDocument};
 use crate::session::names;
 use crate::text::format::list_words;
@@ -104,8 +105,8 @@ impl Nodes {
         };
         words.extend((!self.successors.is_empty()).then(|| "--with".to_owned()));
         words.extend(self.successors.iter().map(word));
-        words.extend(command.machines_ready.then(|| "--machines-ready".to_owned()));
-        words.extend(command.tenants_ready.then(|| "--tenants-ready".to_owned()));
+        words.extend(command.machines_ready.then(|| Readiness::Machines.to_string()));
+        words.extend(command.tenants_ready.then(|| Readiness::Tenants.to_string()));
         words.join(" ")
     }
 }

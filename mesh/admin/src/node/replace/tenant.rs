@@ -17,7 +17,7 @@ use crate::backup::snapshot::Source;
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::handover::{MACHINES_READY, StepState};
+use crate::report::handover::{Readiness, StepState};
 use crate::report::outcome::StatementStatus;
 use crate::root::change;
 use crate::session::audit_log::saved;
@@ -224,10 +224,12 @@ impl Run {
             let fleets = format!(", give fleets a new file from `keymesh fleet file {option}`");
             let why = format!(
                 "its machines may know only nodes that leave. First {}. Then run `keymesh-agent boot install` \
-                 where disks open at boot{}, and add {MACHINES_READY}",
+                 where disks open at boot{}, and add {}",
                 tenant.updating_machines(),
-                if state.fleets.is_empty() { "" } else { &fleets }
+                if state.fleets.is_empty() { "" } else { &fleets },
+                Readiness::Machines
             );
+            self.report.unconfirmed.insert(Readiness::Machines);
             return blocked(&why);
         }
         let waits = match self.claim(&tenant.read.held, &bodies) {
