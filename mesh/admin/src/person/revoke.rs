@@ -12,8 +12,8 @@ pub mod outcome;
 
 use std::collections::BTreeMap;
 
-use ending::{Ending, admins_of, can_act};
-use keymesh_mesh::state::{Document, TenantState};
+use ending::{Ending, admins_of, can_act, may_get_role};
+use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::ids::{KeyId, PrincipalId, VersionId};
@@ -154,10 +154,9 @@ fn end_rights(
 
 /// Returns true unless an earlier step made this one unnecessary, for example because a removal took effect at once.
 fn is_needed(document: &Document, body: &Body) -> bool {
-    let has_role = |tenant: &TenantState, who: &PrincipalId| tenant.grants.iter().any(|grant| grant.principal == *who);
     match body {
         Body::SuspendAdmin(who) => admins_of(document).contains_key(who),
-        Body::RevokeGrant(gone) => document.tenant().is_some_and(|tenant| has_role(tenant, &gone.principal)),
+        Body::RevokeGrant(gone) => may_get_role(document, &gone.principal),
         _ => true,
     }
 }

@@ -392,6 +392,17 @@ fn the_role_of_a_gateway_is_outdated_once_no_registration_needs_it() {
 }
 
 #[test]
+fn the_revocation_of_a_machine_outdates_its_waiting_roles() {
+    for subject in [Subject::Instance(member("i-1").instance), Subject::Agent(who("i-1"))] {
+        let (mut scene, [own, other]) =
+            (Scene::new(), ["i-1", "i-2"].map(|name| role(name, Role::KeyMaker, Scope::Tenant)));
+        let waiting = [scene.sign("ann", &own), scene.change("ann", vec![own]), scene.sign("ann", &other)];
+        scene.sign("bob", &Body::Revoke(Revocation { subject, reason: "stolen".into() }));
+        assert_eq!(waiting.map(|id| Fate::of(&scene.document, &id).outdated().is_some()), [true, true, false]);
+    }
+}
+
+#[test]
 fn the_approvers_of_an_assignment_see_the_permits_that_need_no_ownership() {
     let mut scene = Scene::new();
     let wide = scene.sign("ann", &policy(&format!("{WRITTEN}\npermit (principal, action, resource);")));

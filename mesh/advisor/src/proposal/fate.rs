@@ -19,7 +19,7 @@ use keymesh_wire::time::Millis;
 use serde::Serialize;
 
 pub use self::in_effect::{contradicts, holds};
-use super::list::{Proposal, as_steps, decisions_of};
+use super::list::{Proposal, as_steps, decisions_of, given_roles};
 use super::objects::{Object, touched};
 use crate::names::gateway_name;
 
@@ -334,7 +334,14 @@ impl<'d> Fates<'d> {
         let statement = self.statement(index);
         let mut objects = statement.body().map(touched).unwrap_or_default().relies_on;
         objects.push(Object::Lift(statement.id()));
-        self.writers_of(objects).filter(move |other| *other != index)
+        self.writers_of(objects).filter(move |other| *other != index).chain(self.revocation_of_holder(statement))
+    }
+
+    /// Returns the revocation of the machine that a statement gives a role. Nodes would let its agent use that role.
+    fn revocation_of_holder(&self, statement: &CheckedStatement) -> Option<usize> {
+        let (tenant, (agent, ..)) = (self.document.tenant()?, given_roles(statement.body()?).next()?);
+        let denial = tenant.enrolments_of(&agent).find_map(|(instance, _)| tenant.denial_of(&agent, instance))?;
+        self.document.graph().index(&denial.statement)
     }
 
     /// Returns the other statements for which nodes would close a change with this decision.

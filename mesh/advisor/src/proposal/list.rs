@@ -2,7 +2,7 @@
 
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
-use keymesh_wire::body::{Body, NewPolicy, NewRoles, Scope};
+use keymesh_wire::body::{Body, NewPolicy, NewRoles, Role, Scope};
 use keymesh_wire::ids::{BlobHash, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 
@@ -122,6 +122,17 @@ pub fn as_steps(decision: Body) -> Vec<Body> {
         Body::SetPolicy(new) => vec![Body::SetPolicy(NewPolicy { text: comparable(&new.text), ..new })],
         other => vec![other],
     }
+}
+
+/// Returns the roles that a decision gives, each with its holder.
+pub fn given_roles(decision: &Body) -> impl Iterator<Item = (PrincipalId, Role, Scope)> {
+    let given = match decision {
+        Body::Grant(new) => Some((new.principal, std::slice::from_ref(&new.role), new.scope)),
+        Body::Delegate(new) => Some((new.principal, &new.roles[..], Scope::Namespace(new.namespace))),
+        Body::AssignRoles(new) => Some((new.principal, &new.roles[..], new.scope)),
+        _ => None,
+    };
+    given.into_iter().flat_map(|(who, roles, scope)| roles.iter().map(move |role| (who, *role, scope)))
 }
 
 /// Returns a policy without the differences that editors and git cause.

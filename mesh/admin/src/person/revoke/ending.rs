@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::proposal::fate::Fates;
+use keymesh_advisor::proposal::list::{Proposal, given_roles};
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Role, RoleRevocation, Scope};
@@ -10,6 +12,7 @@ use keymesh_wire::ids::PrincipalId;
 use crate::report::lockout::{Admins, Role as Kind};
 use crate::session::right::Right;
 use crate::text::format::{count, list_words};
+use crate::text::ids::short;
 use crate::text::names::{Names, scope_path};
 
 /// The statements that end a person's rights in one document.
@@ -43,6 +46,23 @@ fn roles_of(tenant: &TenantState, who: &PrincipalId) -> BTreeSet<(Role, Scope)> 
     tenant.grants.iter().filter(|grant| grant.principal == *who).map(|grant| (grant.role, grant.scope)).collect()
 }
 
+/// Returns true if a person has a role, or a listed proposal has one for the person.
+pub fn may_get_role(document: &Document, who: &PrincipalId) -> bool {
+    document.tenant().is_some_and(|tenant| !roles_of(tenant, who).is_empty())
+        || Proposal::all_decisions(document).any(|(_, decision)| gives_role(decision, who))
+}
+
+fn gives_role(decision: &Body, who: &PrincipalId) -> bool {
+    given_roles(decision).any(|(holder, ..)| holder == *who)
+}
+
+/// Returns the selected decisions that wait and can still take effect, with their proposals.
+fn waiting(document: &Document, is_selected: impl Fn(&Body) -> bool) -> Vec<(Proposal<'_>, &Body)> {
+    let fates = Fates::of(document);
+    let selected = Proposal::all_decisions(document).filter(|(_, decision)| is_selected(decision));
+    selected.filter(|(proposal, _)| fates.fate(&proposal.id()).can_act()).collect()
+}
+
 impl Ending {
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty() && self.blocked.is_empty()
@@ -52,12 +72,12 @@ impl Ending {
         self.steps.iter().map(|(body, _)| body).collect()
     }
 
-    /// Plans how `signer` ends the rights of `who`.
+    /// Plans how `signer` ends the rights of `who`, including the proposed ones.
     pub fn plan(document: &Document, who: PrincipalId, signer: &PrincipalId, names: &Names) -> Self {
         let mut ending = Self::default();
         ending.add_admin(document, who, signer, names);
         if let Some(tenant) = document.tenant() {
-            ending.add_roles(tenant, who, signer, names);
+            ending.add_roles(document, tenant, who, signer, names);
         }
         ending
     }
@@ -66,8 +86,18 @@ impl Ending {
         let admins = admins_of(document);
         let (kind, noun) =
             if document.mesh().is_some() { (Kind::Operator, "operator") } else { (Kind::Admin, "admin") };
-        let Some(known) = admins.get(&who) else { return };
         let name = names.name(&who);
+        let Some(known) = admins.get(&who) else {
+            // Nodes accept no suspension of a person who is not an admin yet.
+            for (proposal, _) in waiting(document, |body| matches!(body, Body::AddAdmin(new) if new.principal == who)) {
+                let (id, author) = (short(&proposal.id()), names.name(&proposal.support.author));
+                self.blocked.push(format!(
+                    "a waiting proposal would make {name} an {noun}; let {author} run `keymesh pending withdraw {id}`, and then \
+                     repeat this command"
+                ));
+            }
+            return;
+        };
         let others = admins.iter().filter(|(id, admin)| **id != who && !admin.suspended).map(|(id, _)| id);
         if admins.len() == 1 {
             let what =
@@ -78,10 +108,11 @@ impl Ending {
             None => self.blocked.push(format!("{name} is an {noun}; ask {}", list_words(&names.sorted(others)))),
             Some(me) => {
                 self.steps.push((Body::RemoveAdmin(who), format!("remove {noun} {name}")));
-                // Until enough admins agree to the removal, the person must not act.
-                if !me.suspended && !known.suspended {
+                // Until enough admins agree to the removal, the person must not act. A lift ends only earlier suspensions.
+                let can_return = || !waiting(document, |body| *body == Body::LiftSuspension(who)).is_empty();
+                if !me.suspended && (!known.suspended || can_return()) {
                     self.steps.push((Body::SuspendAdmin(who), format!("suspend {noun} {name} until then")));
-                    let after = Admins::of(&admins, kind).with_suspended(1);
+                    let after = Admins::of(&admins, kind).with_suspended(usize::from(!known.suspended));
                     self.warnings.extend(after.warning().filter(|_| after.is_stuck()));
                 }
             }
@@ -95,10 +126,21 @@ impl Ending {
         }
     }
 
-    fn add_roles(&mut self, tenant: &TenantState, who: PrincipalId, signer: &PrincipalId, names: &Names) {
-        for (role, scope) in roles_of(tenant, &who) {
+    fn add_roles(
+        &mut self,
+        document: &Document,
+        tenant: &TenantState,
+        who: PrincipalId,
+        signer: &PrincipalId,
+        names: &Names,
+    ) {
+        let (present, proposals) = (roles_of(tenant, &who), waiting(document, |body| gives_role(body, &who)));
+        let proposed =
+            proposals.into_iter().flat_map(|(_, body)| given_roles(body)).map(|(_, role, scope)| (role, scope));
+        for (role, scope) in BTreeSet::from_iter(proposed.chain(present.iter().copied())) {
+            let noun = if present.contains(&(role, scope)) { "role" } else { "proposed role" };
             let body = Body::RevokeGrant(RoleRevocation { principal: who, role, scope });
-            let what = format!("revoke the role {role} in {} from {}", scope_path(tenant, &scope), names.name(&who));
+            let what = format!("revoke the {noun} {role} in {} from {}", scope_path(tenant, &scope), names.name(&who));
             let right = Right::to(tenant, &body);
             match right.is_held(tenant, signer) {
                 true => self.steps.push((body, what)),
@@ -155,6 +197,25 @@ mod tests {
         assert!(by_dora.blocked[0].contains("ask ann and cem"), "{by_dora:?}");
         assert_eq!(plan(&tenant.document, "eve", "ann"), Ending::default());
         assert!(can_act(&tenant.document, &key_of("dora").principal()));
+    }
+
+    #[test]
+    fn proposed_rights_are_ended_once_or_named() {
+        let (mut tenant, Person { principal, name }) = (TestDocument::tenant(2), person("dora"));
+        tenant.make_block();
+        let roles = NewRoles { principal, name, scope: Scope::Tenant, roles: vec![Role::Launcher], until: None };
+        let (cem, addition) = (key_of("cem").principal(), Body::AddAdmin(person("dora")));
+        let [role, _, lift, _] =
+            [Body::AssignRoles(roles), Body::SuspendAdmin(cem), Body::LiftSuspension(cem), addition]
+                .map(|body| tenant.sign("ann", &body));
+        assert_eq!(plan(&tenant.document, "dora", "bob").blocked.len(), 1);
+        for (name, proposal, left) in [("dora", role, &[][..]), ("cem", lift, &["remove-admin"][..])] {
+            plan(&tenant.document, name, "bob").steps.iter().for_each(|(body, _)| _ = tenant.sign("bob", body));
+            assert_eq!(kinds(&plan(&tenant.document, name, "bob")), left);
+            tenant.sign("bob", &Body::Endorse(proposal));
+            tenant.make_block();
+            assert!(!can_act(&tenant.document, &key_of(name).principal()), "{name}");
+        }
     }
 
     #[test]
