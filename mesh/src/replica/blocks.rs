@@ -388,8 +388,11 @@ impl VoteContext<'_> {
         let held = self.session.awaited.iter().filter(|(_, since)| self.now.boot.since(**since) >= OMISSION_TOLERANCE);
         let held: Vec<StatementId> = held.map(|(id, _)| *id).collect();
         let ends_right = self.document.blocks().next_end().is_some_and(|end| end <= time);
-        // The last block itself can have completed a restriction, by adding an admin who had signed it.
-        let settles = || self.document.authority().has_late_restriction();
+        // The last block itself can have completed a proposal, by adding an admin who had signed it, or by lowering the endorsements.
+        let settles = || {
+            let authority = self.document.authority();
+            authority.has_late_restriction() || self.document.open_statements() == 0 && authority.has_late_agreement()
+        };
         let is_needed = self.raise.is_some() || ends_right || self.document.adds_to_blocks(block) || settles();
         is_needed && (self.document.contains_all(block, &held) || mutant::is(Mutant::OmissionAccepted))
     }

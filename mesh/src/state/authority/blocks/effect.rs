@@ -142,6 +142,11 @@ impl Authority<'_> {
         self.blocks.waiting.iter().any(is_due)
     }
 
+    /// Returns true if a single proposal of an earlier block has enough support now, so that the next block lets it take effect.
+    pub(crate) fn has_late_agreement(&self) -> bool {
+        self.blocks.waiting.iter().any(|index| !self.is_part_of_change(*index) && self.is_agreed(*index))
+    }
+
     /// Returns the number of the block in which a proposal took effect.
     pub fn block_of_effect(&self, index: Index) -> Option<u32> {
         self.blocks.took_effect_in(index)
