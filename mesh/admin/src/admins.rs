@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_advisor::effects::Warning;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, Person};
 use keymesh_wire::ids::PrincipalId;
@@ -25,11 +24,11 @@ use crate::warning::WarningKind;
 pub fn add(env: &Env, role: Role, person: &Person, allow_same_name: bool) -> Result<Plan, AdminError> {
     let changes = open(env, role)?;
     if people(&changes).get(&person.principal).is_some_and(|known| known.person == *person && !known.suspended) {
-        let what = format!("{} is an admin of {} already", person.name, name_of(&changes.held.document));
+        let what = format!("{} is an {} of {} already", person.name, role.noun(), name_of(&changes.held.document));
         return Ok(Plan::done(changed(SentReport::default(), &what, person.principal, None)));
     }
     expect_new(&changes, person, allow_same_name)?;
-    propose(env, changes, &Body::AddAdmin(person.clone()), format!("proposed admin {}", person.name))
+    propose(env, changes, &Body::AddAdmin(person.clone()), format!("proposed {} {}", role.noun(), person.name))
 }
 
 /// Proposes to remove an admin or operator.
@@ -41,13 +40,13 @@ pub fn remove(env: &Env, role: Role, text: &str) -> Result<Plan, AdminError> {
     };
     if people(&changes).len() == 1 {
         let what = format!("{} is the only one, and without any, no further changes are possible", who.name);
-        return Err(AdminError::usage(what).hint("add another first: keymesh admin add"));
+        return Err(AdminError::usage(what).hint(format!("add another first: {}", role.add())));
     }
     let note = (people(&changes).len() == 2).then_some(
         "There are only two, so both have to agree, including the one who is removed (keymesh approve works while suspended)",
     );
     let place = changes.held.document.id();
-    let what = format!("proposed to remove admin {}", who.name);
+    let what = format!("proposed to remove {} {}", role.noun(), who.name);
     Ok(propose(env, changes, &Body::RemoveAdmin(who.principal), what)?.and_then(move |env, change| {
         let elsewhere = rights::elsewhere(env, who.principal, place);
         Ok(with_rights_elsewhere(change, &who, elsewhere).notes(note))
@@ -63,7 +62,8 @@ pub fn suspend(env: &Env, of: Role, text: &str) -> Result<Plan, AdminError> {
     let lines =
         after.is_stuck().then(|| [format!("suspend {}", who.name)].into_iter().chain(after.warning()).collect());
     let draft = Draft::of(env, changes).warn(lines.unwrap_or_default());
-    Ok(draft.then(move |env, changes| send(env, changes, format!("suspended admin {}", who.name), who.principal)))
+    Ok(draft
+        .then(move |env, changes| send(env, changes, format!("suspended {} {}", of.noun(), who.name), who.principal)))
 }
 
 /// Proposes to lift the suspensions of an admin or operator.
@@ -86,7 +86,7 @@ fn already_removed(env: &Env, changes: ChangeSet, text: &str) -> Result<Option<P
     if equal_proposal::done(document, &removal).is_none() {
         return Ok(None);
     }
-    let what = format!("{} is no longer an admin of {}", former.name, name_of(document));
+    let what = format!("{} is no longer an {} of {}", former.name, role(&changes).noun(), name_of(document));
     Ok(Some(propose(env, changes, &removal, what)?))
 }
 
@@ -124,10 +124,7 @@ fn open(env: &Env, role: Role) -> Result<ChangeSet, AdminError> {
 
 fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Result<Plan, AdminError> {
     changes.add(env, body)?;
-    let revives = changes.warnings().iter().any(Warning::needs_consent);
-    let revived = Vec::from_iter(
-        revives.then(|| "The proposals in the warnings can take effect together with this change.".to_owned()),
-    );
+    let revived = changes.completion_of_others();
     let who = match body {
         Body::AddAdmin(person) => person.principal,
         Body::RemoveAdmin(who) | Body::LiftSuspension(who) => *who,
@@ -167,15 +164,15 @@ fn people(changes: &ChangeSet) -> &BTreeMap<PrincipalId, Admin> {
 /// Returns an error if the person is an admin already, or if another admin has the name, because commands select admins
 /// by name.
 fn expect_new(changes: &ChangeSet, new: &Person, allow_same_name: bool) -> Result<(), AdminError> {
-    let people = people(changes);
+    let (people, noun) = (people(changes), role(changes).noun());
     if let Some(known) = people.get(&new.principal) {
         let state = if known.suspended { ", suspended for now; see `keymesh admin restore`" } else { "" };
         let place = name_of(&changes.held.document);
-        return Err(AdminError::usage(format!("{} is an admin of {place} already{state}", known.person.name)));
+        return Err(AdminError::usage(format!("{} is an {noun} of {place} already{state}", known.person.name)));
     }
     match people.values().find(|known| known.person.name == new.name) {
         Some(known) if !allow_same_name => Err(AdminError::usage(format!(
-            "an admin {} exists already, with the key {}",
+            "an {noun} {} exists already, with the key {}",
             new.name, known.person.principal
         ))
         .hint(
@@ -187,16 +184,16 @@ fn expect_new(changes: &ChangeSet, new: &Person, allow_same_name: bool) -> Resul
 }
 
 fn admin(changes: &ChangeSet, text: &str) -> Result<Admin, AdminError> {
-    let people = people(changes);
+    let (people, noun) = (people(changes), role(changes).noun());
     let fits = |admin: &&Admin| names::is_called(text, &admin.person.name, &admin.person.principal);
     let found: Vec<&Admin> = people.values().filter(fits).collect();
     match found.as_slice() {
         [one] => Ok((*one).clone()),
-        [] => Err(AdminError::not_found("admin", text, name_of(&changes.held.document))
-            .hint(format!("the admins are {}", Names::of_admins(people).sorted(people.keys()).join(", ")))),
+        [] => Err(AdminError::not_found(noun, text, name_of(&changes.held.document))
+            .hint(format!("the {noun}s are {}", Names::of_admins(people).sorted(people.keys()).join(", ")))),
         several => {
             let ids = several.iter().map(|admin| admin.person.principal.to_string()).collect();
-            Err(AdminError::ambiguous("admin", text, ids))
+            Err(AdminError::ambiguous(noun, text, ids))
         }
     }
 }

@@ -348,7 +348,8 @@ pub fn set_endorsements(env: &Env, endorsements: u8) -> Result<Plan, AdminError>
         )));
     }
     changes.add(env, &Body::SetEndorsements(endorsements))?;
-    Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
+    let completion = changes.completion_of_others();
+    Ok(Draft::of(env, changes).warn(completion).send(NodeSelection::All, move |_, sent| {
         let verb = if sent.is_effective() { "need" } else { "are proposed to need" };
         let what = format!("guarded changes {verb} {}", count(endorsements.into(), "admin"));
         sent.outcome(what).facts(Settings { endorsements })

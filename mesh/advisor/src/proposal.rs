@@ -219,12 +219,18 @@ impl Details {
             Body::DeclareLost(nodes) => self.node_list(nodes, names),
             Body::Resume(_) => self.halts(mesh.halt.iter().map(|halt| ("all tenants".to_owned(), halt)), names),
             Body::Restore(restore) => self.restore(restore, names),
-            body => self.of_people(body, mesh.endorsements, &mesh.admins, names),
+            body => self.of_people(body, mesh.endorsements, ("operators", &mesh.admins), names),
         }
     }
 
     /// Adds the details of kinds that exist in both a mesh and a tenant.
-    fn of_people(&mut self, body: &Body, endorsements: u8, admins: &BTreeMap<PrincipalId, Admin>, names: &Names) {
+    fn of_people(
+        &mut self,
+        body: &Body,
+        endorsements: u8,
+        (label, admins): (&str, &BTreeMap<PrincipalId, Admin>),
+        names: &Names,
+    ) {
         let is_suspended = |who: &PrincipalId| admins.get(who).map(|admin| admin.suspended);
         let others = |who: &PrincipalId| admins.keys().filter(|admin| *admin != who).count();
         match body {
@@ -232,11 +238,11 @@ impl Details {
                 self.fact("person", person.principal);
                 self.fact("name", &person.name);
                 self.namesakes(&person.name, &person.principal, names);
-                self.change("admins", Some(admins.len()), Some(others(&person.principal) + 1));
+                self.labelled_change("admins", label, Some(admins.len()), Some(others(&person.principal) + 1));
             }
             Body::RemoveAdmin(who) => {
                 self.person("person", who, names);
-                self.change("admins", Some(admins.len()), Some(others(who)));
+                self.labelled_change("admins", label, Some(admins.len()), Some(others(who)));
             }
             Body::SuspendAdmin(who) => {
                 self.person("person", who, names);
@@ -271,7 +277,7 @@ impl Details {
             | Body::SuspendAdmin(_)
             | Body::LiftSuspension(_)
             | Body::SetEndorsements(_)
-            | Body::AdoptLevel(_) => self.of_people(body, tenant.endorsements, &tenant.admins, names),
+            | Body::AdoptLevel(_) => self.of_people(body, tenant.endorsements, ("admins", &tenant.admins), names),
             Body::PlaceNode(placed) => {
                 let card = mesh.and_then(|mesh| mesh.nodes.get(&placed.node));
                 self.placement(tenant.nodes.get(&placed.node), placed, card, names);

@@ -165,3 +165,19 @@ fn a_foreign_certificate_stands_alone_among_built_in_ones() {
         "{lines:#?}"
     );
 }
+
+#[test]
+fn fewer_endorsements_name_the_proposals_that_they_complete() {
+    let mut tenant = tenant();
+    let (quota, addition) =
+        (Body::SetQuota(Quota { scope: Scope::Tenant, keys: Some(9) }), Body::AddAdmin(person("dan")));
+    let waiting =
+        [tenant.sign("cem", &policy("permit")), change(&mut tenant, vec![quota]), tenant.sign("cem", &addition)];
+    let lowering = tenant.sign("ann", &Body::SetEndorsements(1));
+    let warnings = details(&tenant.document, &lowering, None, &Names::default()).json["warnings"].to_string();
+    assert!(InboxExcerpt::limited(&tenant.document).is_err(), "approvers have to read the document");
+    complete(&mut tenant, lowering);
+    tenant.make_block();
+    assert_eq!(waiting.map(|id| tenant.document.is_in_effect(&id)), [true, true, false]);
+    assert_eq!(waiting.map(|id| warnings.contains(&id.to_string())), [true, true, false]);
+}

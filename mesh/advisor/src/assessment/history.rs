@@ -3,6 +3,7 @@
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Issuer, KeyState, NewFleet, Person, Scope};
 use keymesh_wire::ids::{PrincipalId, StatementId};
+use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
 
 use crate::effects::{Harm, Warning};
@@ -27,6 +28,7 @@ pub(super) fn of_decisions(fates: &Fates<'_>, decisions: &[&Body], names: &Names
         (Body::AddAdmin(Person { principal, name }), _) => revived_signatures(document, principal, name, names),
         (Body::LiftSuspension(who), _) => revived_signatures(document, who, &names.name(who), names),
         (Body::SetFleet(new), Some(tenant)) => of_fleet(document, tenant, new, decisions),
+        (Body::SetEndorsements(number), _) => completed(fates, usize::from(*number), names),
         _ => Vec::new(),
     });
     let steps = Vec::from_iter(decisions.iter().flat_map(|body| as_steps((*body).clone())));
@@ -65,6 +67,21 @@ pub(super) fn of_need(fates: &Fates<'_>, id: &StatementId) -> Option<Warning> {
     let key = tenant.keys.get(&change.key).filter(|key| key.owner.is_some())?;
     let is_wanted = !key.unopposed_destructions().contains(id) && next.any(declares) && fates.builds_on_all(id);
     is_wanted.then(|| Warning::KeyInUseAgain { key: key_path(tenant, &change.key), tenant: tenant.name.clone() })
+}
+
+/// Names the waiting proposals that have enough signatures once a tenant needs only this number.
+fn completed(fates: &Fates<'_>, endorsements: usize, names: &Names) -> Vec<Warning> {
+    let is_completed = |one: &Proposal<'_>| {
+        one.lacks_endorsements()
+            && one.support.persons.len() >= endorsements
+            && one.statement.body().is_some_and(|body| body.endorsement_rule() == EndorsementRule::Endorsed)
+    };
+    let warning = |proposal| Warning::Completes {
+        proposal,
+        what: describe(fates.document, &proposal, names),
+        outdated: fates.fate(&proposal).outdated().is_some(),
+    };
+    Proposal::all(fates.document).filter(is_completed).map(|one| warning(one.id())).collect()
 }
 
 /// Names the unfinished proposals that a returning admin had signed. The admin's own proposals become pending again, too.

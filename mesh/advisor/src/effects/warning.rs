@@ -163,6 +163,12 @@ pub enum Warning {
         decision: StatementId,
         harm: Harm,
     },
+    /// With fewer endorsements, the signatures under a waiting proposal are enough.
+    Completes {
+        proposal: StatementId,
+        what: String,
+        outdated: bool,
+    },
 }
 
 /// The worst result of a proposal that does not build on a decision in effect.
@@ -188,6 +194,7 @@ impl Warning {
                 | Self::SignatureRevives { .. }
                 | Self::Abandoned { .. }
                 | Self::Predates { .. }
+                | Self::Completes { .. }
         )
     }
 

@@ -172,6 +172,12 @@ impl fmt::Display for Warning {
             Self::LoanStays { key, instance, until } => {
                 write!(f, "{instance} has borrowed {key}, and that loan continues until {}", moment(*until))
             }
+            Self::Completes { proposal, what, outdated } => write!(
+                f,
+                "the {} proposal {} then needs no further approval, unless its author withdraws it first: {what}",
+                if *outdated { "OUTDATED" } else { "waiting" },
+                short(proposal)
+            ),
             Self::SignatureRevives { name, proposal, what } => write!(
                 f,
                 "unless it has expired, the signature of {name} counts again, and can complete {}: {what}",

@@ -31,13 +31,25 @@ impl Details {
     }
 
     pub(super) fn change<T: Serialize>(&mut self, name: &'static str, before: Option<T>, after: Option<T>) {
+        self.labelled_change(name, &name.replace('_', " "), before, after);
+    }
+
+    /// Adds a change whose line has another label than its key in the JSON.
+    pub(super) fn labelled_change<T: Serialize>(
+        &mut self,
+        name: &str,
+        label: &str,
+        before: Option<T>,
+        after: Option<T>,
+    ) {
         let (before, after) = (json!(before), json!(after));
         let text = match (&before, &after) {
             (Value::Null, after) => text_of(after),
             (before, after) if before == after => format!("{} (unchanged)", text_of(after)),
             (before, after) => format!("{} -> {}", text_of(before), text_of(after)),
         };
-        self.fact_as(name, json!({"before": before, "after": after}), text);
+        self.lines.push(format!("{label}: {text}"));
+        self.json.insert(name.to_owned(), json!({"before": before, "after": after}));
     }
 
     /// Adds a list that can replace another. `none` describes an empty one.

@@ -37,6 +37,7 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
     };
     let scope = |scope: &Scope| tenant.map_or_else(|| format!("{scope:?}"), |tenant| scope_path(tenant, scope));
     let key = |key: &KeyId| tenant.map_or_else(|| key.to_string(), |tenant| key_path(tenant, key));
+    let signer = if tenant.is_some() { "admin" } else { "operator" };
     match body {
         Body::AdmitNode(card) => {
             format!("admit node {} in {} at {} ({})", card.name, card.zone, exact(&card.mesh.join(",")), card.node)
@@ -46,9 +47,9 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             let admins: Vec<String> = genesis.admins.iter().map(|person| person.name.clone()).collect();
             format!("create the tenant with {} as its admins", list_words(&admins))
         }
-        Body::AddAdmin(person) => format!("add admin {} ({})", person.name, person.principal),
-        Body::RemoveAdmin(who) => format!("remove admin {}", names.name(who)),
-        Body::SuspendAdmin(who) => format!("suspend admin {}", names.name(who)),
+        Body::AddAdmin(person) => format!("add {signer} {} ({})", person.name, person.principal),
+        Body::RemoveAdmin(who) => format!("remove {signer} {}", names.name(who)),
+        Body::SuspendAdmin(who) => format!("suspend {signer} {}", names.name(who)),
         Body::LiftSuspension(who) => format!("lift the suspension of {}", names.name(who)),
         Body::PlaceNode(placed) => {
             let lessee = if placed.lessee { "may lease keyrings" } else { "leases nothing" };

@@ -33,6 +33,13 @@ impl<G: BaseState> ChangeSet<G> {
         &self.warnings
     }
 
+    /// Returns the line that a user has to confirm if the decisions can complete other proposals.
+    pub(crate) fn completion_of_others(&self) -> Vec<String> {
+        let completes = |one: &Warning| matches!(one, Warning::SignatureRevives { .. } | Warning::Completes { .. });
+        let line = "The proposals in the warnings can take effect together with this change.";
+        Vec::from_iter(self.warnings.iter().any(completes).then(|| line.to_owned()))
+    }
+
     /// Assesses a decision before it is signed. Revocations and the denials that return after a restore do not wait for this.
     pub(super) fn assess(&self, env: &Env, decision: &Body) -> Vec<Warning> {
         if decision.endorsement_rule() == EndorsementRule::Single || !self.is_journaled {
@@ -88,6 +95,7 @@ impl<G: BaseState> ChangeSet<G> {
 fn kind_of(warning: &Warning) -> WarningKind {
     match warning {
         Warning::Bypass { .. }
+        | Warning::Completes { .. }
         | Warning::ForbidRemoved { .. }
         | Warning::ForeignCertificate { .. }
         | Warning::LoanStays { .. }
