@@ -16,11 +16,11 @@ use serde::Serialize;
 use super::known_keys::{self, KnownKey, LaunchedMachine, known_keys, launched};
 use super::rights::{self, Right};
 use super::subject::Subject;
-use crate::audit::reports::changes::state_words;
+use crate::audit::reports::changes::state_of;
 use crate::error::AdminError;
 use crate::report::pending::Gap;
 use crate::report::proposal::summary::describe;
-use crate::session::change_set::{name_of, status_of};
+use crate::session::change_set::name_of;
 use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::places::Places;
@@ -123,7 +123,7 @@ impl SignedStatement {
             what: describe(document, &id, names),
             by,
             by_name: names.name(&by),
-            state: state_words(&status_of(document, &id)),
+            state: state_of(document, &id),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
@@ -192,6 +193,15 @@ pub fn state_words(status: &StatementStatus) -> String {
     }
 }
 
+/// Returns the state of a statement in a few words. A withdrawn proposal lacks signatures, but no longer waits for them.
+pub(crate) fn state_of(document: &Document, id: &StatementId) -> String {
+    let is_listed = || Proposal::find(document, &document.change_with(id).unwrap_or(*id)).is_some();
+    state_words(&match status_of(document, id) {
+        StatementStatus::Waits { .. } if !is_listed() => StatementStatus::Void,
+        status => status,
+    })
+}
+
 pub fn report(sources: &Sources) -> Report {
     let (document, names) = (&sources.held.document, &sources.names);
     let (mut endorsed, closed) = (endorsements(document, names), closed_steps(document));
@@ -204,7 +214,7 @@ pub fn report(sources: &Sources) -> Report {
     changes.sort_by_key(|(statement, ..)| (statement.time(), statement.id()));
     for (statement, body, area) in changes {
         let (id, author) = (statement.id(), statement.author());
-        let state = state_words(&status_of(document, &id));
+        let state = state_of(document, &id);
         let by = endorsed.remove(&id).unwrap_or_default();
         entries.changes.push(ChangeEntry {
             statement: id,
@@ -237,6 +247,16 @@ mod tests {
     use crate::testing::document::{TestDocument, key_of};
 
     #[test]
+    fn a_withdrawn_proposal_no_longer_waits() {
+        let mut tenant = TestDocument::tenant(2);
+        tenant.make_block();
+        let proposal = tenant.sign("ann", &Body::SetEndorsements(3));
+        assert_eq!(state_of(&tenant.document, &proposal), "waits: 1 of 2");
+        tenant.sign("ann", &Body::Withdraw(proposal));
+        assert_eq!(state_of(&tenant.document, &proposal), "void");
+    }
+
+    #[test]
     fn the_step_of_a_closed_change_keeps_its_proposal_and_its_endorsers() {
         let mut tenant = TestDocument::tenant(3);
         let adoption = tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
@@ -250,6 +270,7 @@ mod tests {
         let change = tenant.sign("ann", &Body::ProposeChange(ChangeProposal::new(step, None)));
         tenant.sign("bob", &Body::Endorse(change));
         assert!(closed_steps(&tenant.document).is_empty());
+        assert_eq!(state_of(&tenant.document, &step), "waits: 2 of 3");
         tenant.sign("ann", &Body::Withdraw(change));
         tenant.make_block();
         assert_eq!(closed_steps(&tenant.document), [(step, change)].into());
