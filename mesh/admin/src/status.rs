@@ -144,7 +144,8 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
 /// report's notes name the warnings that have ended.
 pub fn accept_losses(env: &Env) -> Result<StatusReport, AdminError> {
     let before = read(env, None)?;
-    if let Some(silent) = before.mesh.nodes.iter().find(|node| !node.is_up()) {
+    let has_left = |node: &NodeReport| env.mesh_document().is_ok_and(|mesh| is_former(&mesh.document, node));
+    if let Some(silent) = before.mesh.nodes.iter().find(|node| !node.is_up() && !has_left(node)) {
         let what = format!("{} does not answer, so a loss may be unplanned", printable(&silent.name));
         return Err(AdminError::usage(what).hint("start or remove that node first, as `keymesh status` advises"));
     }
@@ -512,10 +513,11 @@ fn awaited_nodes(mesh: &Document) -> Vec<String> {
 /// Returns the names of silent nodes that the context still contains although they are not in the mesh. Without this
 /// hint, a removed node looks like one that should be started.
 fn former_nodes(mesh: &Document, nodes: &[NodeReport]) -> Vec<String> {
-    let expected: BTreeSet<NodeId> = connect::expected_nodes(mesh).into_iter().map(|card| card.node).collect();
-    let silent = nodes.iter().filter(|node| !node.is_up());
-    let former = silent.filter(|node| node.node().is_some_and(|id| !expected.contains(&id)));
-    former.map(|node| node.name.clone()).collect()
+    nodes.iter().filter(|node| !node.is_up() && is_former(mesh, node)).map(|node| node.name.clone()).collect()
+}
+
+fn is_former(mesh: &Document, node: &NodeReport) -> bool {
+    node.node().is_some_and(|id| connect::expected_nodes(mesh).iter().all(|card| card.node != id))
 }
 
 #[cfg(test)]

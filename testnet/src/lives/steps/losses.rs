@@ -4,7 +4,7 @@ use super::production::DESTINATIONS;
 use super::{Step, disaster, roots};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, text};
-use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, Model};
+use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, Model, NodeState};
 
 pub const STEPS: &[Step] = &[
     Step { name: "miss-person", weight: |model| model.weight(is_settled(model), 2), run: miss_person },
@@ -22,6 +22,11 @@ pub const STEPS: &[Step] = &[
         name: "miss-backups",
         weight: |model| model.weight(is_settled(model) && model.is_production, 2),
         run: miss_backups,
+    },
+    Step {
+        name: "end-backups",
+        weight: |model| model.weight(is_settled(model) && model.is_production, 1),
+        run: end_backups,
     },
 ];
 
@@ -47,6 +52,12 @@ fn expect(life: &Life, loss: &str, truth: &str) -> Result<(), Fault> {
     })
 }
 
+/// Returns true if the only silent nodes have left the mesh.
+fn all_members_answer(life: &Life) -> Result<bool, Fault> {
+    let has_left = |name: String| life.model.nodes.get(&name).is_none_or(|state| *state == NodeState::Removed);
+    Ok(life.look("status")?.list("/nodes")?.iter().all(|node| node["error"].is_null() || has_left(text(&node["name"]))))
+}
+
 /// Suspends a founder. The others can undo that, but only if all of them sign.
 fn miss_person(life: &mut Life) -> Result<(), Fault> {
     // Ann reads the status.
@@ -66,7 +77,7 @@ fn miss_person(life: &mut Life) -> Result<(), Fault> {
         life.soon(|| {
             let is_accepted = life.keymesh("ann").run(["status", "--accept-losses"])?.succeeded();
             let status = life.look("status")?;
-            let all_answer = status.list("/nodes")?.iter().all(|node| node["error"].is_null());
+            let all_answer = all_members_answer(life)?;
             let warns = status.value["conditions"].to_string().contains("lost-redundancy");
             let what =
                 format!("all nodes answer: {all_answer}, the loss is accepted: {is_accepted}, it warns: {warns}");
@@ -116,4 +127,46 @@ fn miss_backups(life: &mut Life) -> Result<(), Fault> {
     let (destination, key) = (life.dice.pick(DESTINATIONS), format!("{}-key", cards.last().expect("a recipient")));
     life.say(format!("only {destination} and {key} are left"));
     life.soon(|| disaster::merge_from(life, &destination, &key))
+}
+
+/// Ends all continuous backups on purpose, accepts that in a context that still names a former node, and begins them again.
+fn end_backups(life: &mut Life) -> Result<(), Fault> {
+    if !all_members_answer(life)? {
+        return Ok(());
+    }
+    expect(life, "destination", "yes")?;
+    life.say("the nodes restart without continuous backups");
+    let mut files = Vec::new();
+    for path in life.model.running_nodes().iter().map(|node| format!("{node}/node.toml")) {
+        let config = life.read(&path)?;
+        life.write(
+            &path,
+            &Vec::from_iter(config.split("\n[").filter(|part| !part.starts_with("backup]"))).join("\n["),
+        )?;
+        files.push((path, config));
+    }
+    let (path, name) = ("people/ann.toml".to_owned(), life.dice.name("former"));
+    let (context, node) = (life.read(&path)?, life.net.new_person(&name)?);
+    // Another node has its address by now.
+    let door = life.look("status")?.text("/nodes/0/door")?;
+    life.write(&path, &format!("{context}\n[[nodes]]\nname = '{name}'\nnode = '{node}'\ndoor = '{door}'\n"))?;
+    files.push((path, context));
+    restart(life)?;
+    let warnings = |life: &Life| Ok::<_, Fault>(life.look("status")?.value["conditions"].to_string());
+    life.soon(|| Check::Status.require(warnings(life)?.contains("custodian-without-backup"), "it misses no backup"))?;
+    life.soon(|| {
+        life.look("status --accept-losses")?;
+        let left = warnings(life)?;
+        let has_ended = !left.contains("custodian-without-backup") && !left.contains("lost-redundancy");
+        Check::Status.require(has_ended, format!("accepted losses still warn: {left}"))
+    })?;
+    files.iter().try_for_each(|(path, content)| life.write(path, content))?;
+    restart(life)?;
+    expect(life, "destination", "yes")
+}
+
+fn restart(life: &mut Life) -> Result<(), Fault> {
+    let nodes = life.indexes(&life.model.running_nodes());
+    life.net.stop(&nodes, life.patience);
+    Ok(life.net.start(&nodes).map(drop)?)
 }
