@@ -83,6 +83,11 @@ pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<Reported, 
     })
 }
 
+/// Returns true if a machine refuses to format a disk according to any node.
+pub(crate) fn is_unformatted(env: &Env, tenant: &PartialState, doors: &[Door], instance: &str) -> bool {
+    ask(env, tenant, doors, "").unwrap_or_default().values().any(|answer| answer.unformatted.contains(instance))
+}
+
 /// Returns the keys that a machine has lost by its fleet's rule according to any node, with their present owners.
 /// Returns `None` if no node has answered.
 pub(crate) fn successors(env: &Env, part: &PartialTenant, instance: &str) -> Option<BTreeSet<(KeyId, Owner)>> {

@@ -276,6 +276,8 @@ impl<'t> Doubts<'t> {
             Some(format!("{} asked for it at {}", asker(last), moment(last.time)))
         } else if let Some(time) = self.last_sign(owner) {
             Some(format!("{} asked for another key at {}", owner.instance, moment(time)))
+        } else if key.is_needed_again() {
+            Some("a machine has stopped its earlier destruction; see `keymesh inbox`, or destroy it by name".to_owned())
         } else if key.was_shared() {
             Some("another machine or a client of gateways has received it".to_owned())
         } else if key.tenure.iter().flat_map(|tenure| tenure.loans.values()).any(|until| *until > self.cutoff) {

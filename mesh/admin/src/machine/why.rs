@@ -6,7 +6,8 @@ mod service;
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::conditions;
+use keymesh_advisor::conditions::Condition;
+use keymesh_advisor::conditions::list::UNFORMATTED_DISKS;
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
@@ -59,6 +60,9 @@ pub struct WhyReport {
     /// The renewals and new keys that custodians refused to a machine that has not succeeded since.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     refused_votes: Vec<Refusal>,
+    /// The remedy if the machine refuses to format a disk, unless the answer has it. One node can claim that, so it is only a note.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unformatted_disk: Option<String>,
 }
 
 /// The decision of the nodes about a request, and the command that would permit it.
@@ -125,8 +129,14 @@ fn report(
     {
         obstacle.advise_for_agent(holder.agent);
     }
-    let mut refused_votes = Vec::new();
+    let (mut refused_votes, mut unformatted_disk) = (Vec::new(), None);
     if let Some(machine) = machine.as_ref().filter(|machine| !machine.holders.is_empty()) {
+        // The other nodes would only cause another timeout.
+        let answering: Vec<_> =
+            doors.iter().filter(|door| door.node.is_none_or(|node| read.contains(&node))).cloned().collect();
+        unformatted_disk = Condition::with_code(UNFORMATTED_DISKS)
+            .filter(|_| disk::is_unformatted(env, part.tenant(), &answering, &machine.instance))
+            .map(|condition| condition.remedy_for(part.tenant().name()));
         if let Some(holder) = machine.holders.iter().find(|holder| holder.facts.own_keyring().is_some()) {
             let all = AuditQuery { instance: instance.clone(), outcome: None, kind: None, ..query };
             let votes = gather(env, &doors, &all)?
@@ -160,20 +170,16 @@ fn report(
                     explanation.note_failed_renewal();
                 }
                 let answer = OneOf::Usual(explained);
-                return Ok(WhyReport { answer, missing_logs, read_logs, pending, refused_votes });
+                return Ok(WhyReport { answer, missing_logs, read_logs, pending, refused_votes, unformatted_disk });
             }
             None if obstacle.because == "revoked" => {}
             None => {
                 obstacle = match machine.holders[0].end(clock::best(env)) {
                     Some(end) => Obstacle::after_end(&machine.instance, &end),
-                    None => {
-                        let mut refusing = disk::reported(env, part)?.unformatted;
-                        refusing.retain(|instance| *instance == machine.instance);
-                        match conditions::of_unformatted_disks(tenant, &refusing) {
-                            Some(found) => Obstacle::unformatted(&machine.instance, &found, part.tenant().name()),
-                            None => Obstacle::without_request(&machine.instance),
-                        }
-                    }
+                    None => match unformatted_disk.take() {
+                        Some(remedy) => Obstacle::unformatted(&machine.instance, &remedy),
+                        None => Obstacle::without_request(&machine.instance),
+                    },
                 }
             }
         }
@@ -182,7 +188,7 @@ fn report(
         let found = service.conditions(part)?;
         obstacle.add_conditions(part.tenant().name(), &found);
     }
-    Ok(WhyReport { answer: OneOf::Other(obstacle), missing_logs, read_logs, pending, refused_votes })
+    Ok(WhyReport { answer: OneOf::Other(obstacle), missing_logs, read_logs, pending, refused_votes, unformatted_disk })
 }
 
 /// Returns the newest reason since its `last` request for which an enrolled machine seems to have another key or other
@@ -302,7 +308,11 @@ impl Render for WhyReport {
     fn text(&self, view: &View) -> String {
         let pending = self.pending.iter().filter(|_| self.is_bad()).map(|change| format!("\n{change}"));
         let votes = self.refused_votes.iter().map(|refusal| format!("\n{refusal}"));
-        let answer = self.answer.text(view) + &votes.chain(pending).collect::<String>();
+        let disk = self
+            .unformatted_disk
+            .iter()
+            .map(|remedy| format!("\nnote: it does not format a disk, which may have data: {remedy}"));
+        let answer = self.answer.text(view) + &votes.chain(pending).chain(disk).collect::<String>();
         if self.missing_logs.is_empty() {
             return answer;
         }

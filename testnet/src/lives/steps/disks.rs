@@ -9,9 +9,9 @@ use super::fleets::{FLEET, TEST, join, numbers, pick, start};
 use super::{Step, production, reports, time};
 use crate::error::TestnetError;
 use crate::fleet::{Account, FleetMachine};
-use crate::lives::commands::words;
+use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::{Life, list};
+use crate::lives::life::{Life, list, text};
 use crate::lives::model::{Member, Model};
 
 /// Custodians count two reports of a machine as one unless they are this far apart.
@@ -107,7 +107,9 @@ fn refuse_disk(life: &mut Life, FleetMachine { agent, instance, dir, .. }: &Flee
             ended => return Err(ended?.failed().into()),
         }
         let is_named = unformatted(life)?.is_some_and(|warning| warning.contains(instance));
-        Check::Status.require(is_named, format!("it does not warn that the disk of {instance} waits"))
+        Check::Status.require(is_named, format!("it does not warn that the disk of {instance} waits"))?;
+        let why = output(&life.keymesh("ann").run(["why", instance])?);
+        Check::Why.require(why.contains("disk format"), format!("it omits the disk that waits: {why}"))
     });
     // The service has left its state there if it ran as root.
     let _ = fs::remove_dir_all(format!("/run/keymesh/disks/{volume}"));
@@ -163,6 +165,7 @@ fn owners_return(life: &mut Life) -> Result<(), Fault> {
             Check::Lost.require(key_state(life, number)? != "destroyed", "a key is erased although it is wanted")
         })?;
     }
+    check_repeated_search(life, &start(life, chosen)?.instance)?;
     time::pass(life, 2)?;
     for number in members {
         if number == chosen && sign == "successor" {
@@ -173,6 +176,18 @@ fn owners_return(life: &mut Life) -> Result<(), Fault> {
         }
     }
     Ok(())
+}
+
+/// Checks that another search for orphans keeps the keys of this owner whose destruction has stopped.
+fn check_repeated_search(life: &Life, owner: &str) -> Result<(), Fault> {
+    life.soon(|| {
+        let found = life.keymesh("ann").run(words("--json key destroy --orphaned 30d --dry-run"))?.printed().value;
+        for orphan in list(&found["orphans"]).iter().filter(|orphan| orphan["owner"]["instance"] == owner) {
+            let state = life.look(&format!("key show {}", text(&orphan["key"])))?.text("/state")?;
+            Check::Lost.require(state != "suspended", format!("a wanted key would be destroyed again: {orphan}"))?;
+        }
+        Ok(())
+    })
 }
 
 /// Copies a member's disk for a machine that has not started yet. Returns the numbers of both.
@@ -189,10 +204,10 @@ fn key_state(life: &Life, member: u32) -> Result<String, Fault> {
     Ok(life.look(&format!("key show {}", life.model.members[&member].key))?.text("/state")?)
 }
 
-fn join_line(disk: &str) -> String {
+pub(super) fn join_line(disk: &str) -> String {
     format!("{} --disk {disk} --size 20M", Account::Gcp.join(FLEET))
 }
 
-fn has_members(model: &Model) -> bool {
+pub(super) fn has_members(model: &Model) -> bool {
     !numbers(model, |_| true).is_empty()
 }

@@ -106,9 +106,9 @@ impl Obstacle {
         Self::new(Some(instance), "no-request", why, next)
     }
 
-    pub(super) fn unformatted(instance: &str, found: &Finding, tenant: &str) -> Self {
+    pub(super) fn unformatted(instance: &str, remedy: &str) -> Self {
         let why = "it is enrolled, but does not format its disk, which may have data".to_owned();
-        Self::new(Some(instance), "no-request", why, &found.condition.remedy_for(tenant))
+        Self::new(Some(instance), "no-request", why, remedy)
     }
 
     /// Says that the refusal of a second key for an enrolled machine does not affect the first one.
