@@ -132,8 +132,13 @@ impl NewDisk<'_> {
     /// Generates the volume's key. In a fleet, a completed volume keeps its own, because it may have moved to another machine.
     fn own_key(&self, settings: &mut Settings) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
         let (mut joined, disk) = (Joined::read(settings)?, self.target.id()?);
-        if joined.fleet.is_none() || self.disk.is_temporary {
+        if self.disk.is_temporary {
             return own_key(settings, self.file, &disk, |_| Ok(false));
+        }
+        if joined.fleet.is_none() {
+            // Once all keys exist, new disks have to share them.
+            let has_room = earlier_key(settings, &joined, instance(settings, self.file)?, OWN_KEYS)?.is_none();
+            return own_key(settings, self.file, &disk, |_| Ok(has_room));
         }
         let (history, name) = (History::of(settings, self.target)?, &self.target.name);
         if joined.has_number(&disk) && !history.has_unused_key() {
@@ -150,7 +155,19 @@ impl NewDisk<'_> {
             joined.write(settings)?;
         }
         history.note_unused_key()?;
-        own_key(settings, self.file, &disk, |key| succession::owns(self.common, key))
+        // The key of an interrupted attempt has no volume. Skipping it would use up another key each time.
+        let (attempted, owns) = (history.attempted_key(), |key| succession::owns(self.common, key));
+        let result = own_key(settings, self.file, &disk, |key| {
+            if attempted != Some(key) && owns(key)? {
+                return Ok(true);
+            }
+            history.note_attempted_key(key).map(|()| false)
+        });
+        // A revocation or a suspension hides a key that has a volume, so the note stays only for a key that has appeared.
+        if history.attempted_key().is_some_and(|key| result.is_ok() || matches!(owns(key), Ok(false))) {
+            history.forget_attempted_key()?;
+        }
+        result
     }
 
     /// Notes that the disk has a volume that can be used.
@@ -226,15 +243,16 @@ pub(super) fn own_key(
     let mut joined = Joined::read(settings)?;
     let keyring =
         joined.keyring.clone().ok_or_else(|| Failure::other("the record of `join` has no keyring; repeat this"))?;
-    let is_recorded = joined.has_number(disk);
+    let is_reinstalled = file.is_reinstalled(settings);
     let (id, name, got) = loop {
+        let is_recorded = joined.has_number(disk);
         let (instance, number) = (instance(settings, file)?, joined.reserve_number(disk)?);
-        if let Some(fleet) = joined.fleet.as_ref().filter(|_| joined.is_reinstalled && !is_recorded) {
-            let key = numbered(fleet, instance.clone(), number).id(&settings.tenant()?, &keyring.id);
-            if succession::attached_volumes(key) > 0 || (number < OWN_KEYS && may_have_volume(key)?) {
-                joined.give_up_number(number);
-                continue;
-            }
+        if !is_recorded
+            && let Some(key) = earlier_key(settings, &joined, instance.clone(), number)?
+            && (succession::attached_volumes(key) > 0 || (number < OWN_KEYS && may_have_volume(key)?))
+        {
+            joined.give_up_number(number);
+            continue;
         }
         let key = OwnedKey::Numbered { instance: instance.clone(), number };
         match (keyring.add_version(settings, key, Receipt::default()), &joined.fleet) {
@@ -245,8 +263,8 @@ pub(super) fn own_key(
                 Err(Failure {
                     reason: Some(Reason::KeyDestroyed | Reason::KeySuspended | Reason::KeyInactive), ..
                 }),
-                Some(_),
-            ) if !is_recorded => {
+                fleet,
+            ) if !is_recorded && (fleet.is_some() || is_reinstalled) => {
                 joined.give_up_number(number);
             }
             // Failed attempts count, too, so a machine that keeps trying would have to wait for a day.
@@ -263,6 +281,17 @@ pub(super) fn own_key(
     };
     joined.write(settings)?;
     Ok((DiskKey { id, path: format!("{}/{name}", keyring.path), root_public: None }, got))
+}
+
+/// Returns the key with this number, if an earlier agent of the machine may have created it.
+fn earlier_key(settings: &Settings, joined: &Joined, instance: String, number: u8) -> Result<Option<KeyId>, Failure> {
+    let (Some(keyring), tenant) = (&joined.keyring, settings.tenant()?) else { return Ok(None) };
+    if let Some(fleet) = &joined.fleet {
+        return Ok(joined.is_reinstalled.then(|| numbered(fleet, instance, number).id(&tenant, &keyring.id)));
+    }
+    // The join file has added these keys to the configuration. Unlike their ids, their names do not depend on the launcher.
+    let name = OwnKey { owner: Owner { instance, launcher: String::new() }, number }.name();
+    Ok(settings.config.keys.get(&format!("{}/{name}", keyring.path)).copied())
 }
 
 fn numbered(fleet: &Fleet, instance: String, number: u8) -> OwnKey {

@@ -4,8 +4,8 @@
 //! they are formatted only if the user has declared the disk as new, and only until this machine first completes a volume on it.
 
 use std::path::{self, Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use data_encoding::HEXLOWER;
 use keymesh_agent::device::Fill;
@@ -13,6 +13,7 @@ use keymesh_agent::device::cloud::CloudDisks;
 use keymesh_agent::volume::Terms;
 use keymesh_client::disks::DiskName;
 use keymesh_wire::disks::{FormatNotice, Wish};
+use keymesh_wire::ids::KeyId;
 use keymesh_wire::reason::Reason;
 use sha2::{Digest as _, Sha256};
 
@@ -195,6 +196,23 @@ impl History {
         self.completed.with_extension("unused-key")
     }
 
+    /// Returns the key that an unfinished attempt may have created for this disk.
+    pub fn attempted_key(&self) -> Option<KeyId> {
+        fs::read_to_string(self.attempt()).ok()?.parse().ok()
+    }
+
+    pub fn note_attempted_key(&self, key: KeyId) -> Result<(), Failure> {
+        files::update(&self.attempt(), &key.to_string()).map(drop)
+    }
+
+    pub fn forget_attempted_key(&self) -> Result<(), Failure> {
+        files::remove(&self.attempt())
+    }
+
+    fn attempt(&self) -> PathBuf {
+        self.completed.with_extension("attempted-key")
+    }
+
     /// Reports to the mesh that the machine refuses to format the disk.
     pub(in crate::commands) fn report_refusal(&self, common: &Common) {
         // Without this file, the warning only ends later.
@@ -233,8 +251,6 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     fn target(path: &Path) -> Target {

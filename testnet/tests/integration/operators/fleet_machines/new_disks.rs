@@ -76,7 +76,10 @@ fn a_reinstalled_machine_never_formats_random_bytes() {
     scene.admin("evidence trust --join-tokens");
     let added = scene.admin("machine add rack-7 --own-keys default/web --out rack.join");
     let (first, reinstalled) = (scene.start(1), scene.start(2));
-    let agent = ok(&first, "join ../../rack.join")["enrolment"]["agent"].clone();
+    let [joined, unwanted] =
+        ["data", "old"].map(|disk| ok(&first, &format!("join ../../rack.join --size 20M --disk {disk}.img")));
+    scene.admin(&format!("key destroy {}", text(&unwanted["key"])));
+    let agent = joined["enrolment"]["agent"].clone();
     scene.admin(&format!(
         "machine add {} --own-keys default/web --replace={} --out new.join",
         text(&added["instance"]),
@@ -86,9 +89,12 @@ fn a_reinstalled_machine_never_formats_random_bytes() {
     let line = format!("join ../../new.join --new-disk --temporary-disk --disk {}", disk.path().display());
     keeps(&disk, &reinstalled, &line, "only a person");
 
-    // No assignment helps the owner of a destroyed key.
     let line = "join ../../new.join --size 20M --disk data.img";
-    scene.admin(&format!("key destroy {}", text(&ok(&reinstalled, line)["key"])));
+    let key = ok(&reinstalled, line)["key"].clone();
+    assert_ne!(key, joined["key"], "the earlier volume keeps its key");
+
+    // No assignment helps the owner of a destroyed key.
+    scene.admin(&format!("key destroy {}", text(&key)));
     let advice = reinstalled.agent.run(line.split(' ')).expect("it runs").printed().value.to_string();
     assert!(advice.contains("keymesh why") && !advice.contains("key assign"), "{advice}");
 }

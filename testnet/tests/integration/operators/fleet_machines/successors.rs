@@ -86,7 +86,16 @@ fn a_reinstalled_member_needs_a_decision_even_after_a_revocation() {
     assert_eq!(ok(&machine, &format!("{join} --wait 2m"))["key"], key);
     assert_eq!(scene.admin("inbox")["disks"], Value::Null);
     scene.admin(&format!("key destroy {}", text(&key)));
-    assert_ne!(ok(&machine, &scene.join("new.img"))["key"], key);
+    // The first attempt creates a key, but does not get it.
+    let set_policy = |policy: &str| {
+        fs::write(scene.mesh.net.dir.join("new.cedar"), policy).expect("written");
+        scene.admin("policy set default/web --file new.cedar --yes");
+    };
+    set_policy("forbid (principal, action, resource);");
+    fails(&machine, &scene.join("new.img"), "refused");
+    set_policy("permit (principal, action, resource) when { context.owns };");
+    let new = ok(&machine, &scene.join("new.img"));
+    assert!(new["key"] != key && text(&new["volume"]["key_path"]).ends_with(".data-2"), "{new}");
 }
 
 #[test]
