@@ -4,7 +4,7 @@ use std::fs;
 
 use keymesh_agent::config::Config;
 use keymesh_client::pins::Pins;
-use keymesh_wire::ids::{KeyId, MeshId, TenantId};
+use keymesh_wire::ids::{KeyId, MeshId, NodeId, TenantId};
 use serde_json::json;
 
 use crate::support::program;
@@ -27,14 +27,25 @@ fn an_update_changes_only_nodes_and_pins_and_refuses_wrong_files() {
         });
         fs::write(Pins::path(file), pins.to_string()).expect("written");
     };
-    let update = || {
-        program().arg("--config").arg(&config).arg("update-nodes").arg(&new).output().expect("it runs").status.code()
-    };
+    let run = || program().arg("--config").arg(&config).arg("update-nodes").arg(&new).output().expect("it runs");
+    let update = || run().status.code();
     write(&config, 1, 1);
     let before = Config::read(&config).expect("valid");
     for (tenant, number, status) in [(1, 2, 0), (1, 3, 0), (1, 3, 0), (1, 2, 1), (2, 4, 1)] {
         write(&new, tenant, number);
         assert_eq!(update(), Some(status), "{tenant} {number}");
+    }
+    write(&new, 1, 3);
+    for (nodes, warns) in [("", false), ("'127.0.0.1:9', 'a/b=127.0.0.1:3'", false), ("'127.0.0.1:9'", true)] {
+        fs::write(folder.path().join("gateway.toml"), format!("nodes = [{nodes}]")).expect("written");
+        assert_eq!(String::from_utf8_lossy(&run().stderr).contains("gateway.toml"), warns, "{nodes}");
+    }
+    let pins = Pins::read(&Pins::path(&new)).expect("valid").expect("pins");
+    let of_other_nodes = Pins { lessees: [NodeId::from_bytes([1; 32])].into(), ..pins.clone() };
+    let text = fs::read_to_string(&new).expect("read");
+    for (pins, status) in [(pins, 0), (of_other_nodes, 2)] {
+        fs::write(&new, format!("{}\r\n{text}", pins.comment())).expect("written");
+        assert_eq!(update(), Some(status));
     }
     write(&new, 1, 5);
     fs::remove_file(Pins::path(&new)).expect("removed");

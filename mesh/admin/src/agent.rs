@@ -129,6 +129,7 @@ fn configure_from(
         tenant.id(),
         json!(nodes)
     );
+    text.push_str(&format!("{}\n", pins.comment()));
     // The agent resolves a relative path from the directory of its configuration, so that both files can be moved
     // together.
     let stem = out.file_stem().and_then(OsStr::to_str).unwrap_or("agent");

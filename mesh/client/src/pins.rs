@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::carried::CarriedText;
-use keymesh_wire::ids::{KeyId, NodeId, TenantId};
+use keymesh_wire::ids::{BlobHash, KeyId, NodeId, TenantId};
 use keymesh_wire::text::TextFileError;
 use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,9 @@ use crate::atomic_file::AtomicFile;
 pub const VERSION: u32 = 1;
 
 const MAX_BYTES: usize = 256 * 1024;
+
+/// The start of [`Pins::comment`].
+const COMMENT: &str = "# fingerprint of the nodes in the pins: ";
 
 /// The facts about one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +91,19 @@ impl Pins {
             true => Ok(()),
             false => Err("a root's `public_hash` must be 64 hex digits".to_owned()),
         }
+    }
+
+    /// Returns the line that ties a configuration to these pins. It changes only with the lessees, as the addresses do.
+    #[doc(hidden)]
+    pub fn comment(&self) -> String {
+        let ids: Vec<u8> = self.lessees.iter().flat_map(|node| *node.as_bytes()).collect();
+        format!("{COMMENT}{}", data_encoding::HEXLOWER.encode(&BlobHash::of(&ids).as_bytes()[..8]))
+    }
+
+    /// Returns true if the text of a configuration has the [`Pins::comment`] of other nodes.
+    #[doc(hidden)]
+    pub fn contradicts(&self, config: &str) -> bool {
+        config.lines().any(|line| line.starts_with(COMMENT) && line.trim_end() != self.comment())
     }
 
     /// Returns the newer of two pins, with the keys of both. Pins of another tenant are dropped.

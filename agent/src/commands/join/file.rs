@@ -136,6 +136,9 @@ impl JoinFile {
         if pins.as_ref().is_none_or(|pins| pins.tenant != tenant) {
             return Err(wrong(format!("{} is missing, or belongs to another tenant", path(&place))));
         }
+        if pins.as_ref().is_some_and(|pins| pins.contradicts(&text)) {
+            return Err(wrong(format!("{} and {} were written for different nodes", path(file), path(&place))));
+        }
         Ok(Self {
             keymesh_join: VERSION,
             mesh,

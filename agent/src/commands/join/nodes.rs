@@ -55,7 +55,7 @@ fn merge(text: &mut String, listed: &[String], limit: usize) -> Option<[String; 
 }
 
 /// Returns true if a list has this address or name, with any zone.
-fn contains(list: &[String], node: &str) -> bool {
+pub(super) fn contains(list: &[String], node: &str) -> bool {
     let place = |text: &str| {
         config::node(text).ok().map(|node| match node {
             Node::Address(candidate) => candidate.address.to_string(),

@@ -1,8 +1,9 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
-use std::thread;
+use std::{fs, thread};
 
 use super::{Step, time};
+use crate::error::TestnetError;
 use crate::hanging_disk::HangingDisks;
 use crate::lives::checks;
 use crate::lives::commands::{output, words};
@@ -190,7 +191,11 @@ fn update_nodes(life: &mut Life) -> Result<(), Fault> {
     life.remove("nodes.toml");
     life.remove("nodes.pins");
     life.must("ann", "agent config --out nodes.toml")?;
-    agent.json(["update-nodes", "nodes.toml", "--json"])?;
+    let gateway = life.net.dir.join("gateway.toml");
+    fs::write(&gateway, "nodes = ['127.0.0.1:9']").map_err(TestnetError::io("write", &gateway))?;
+    let printed = life.on_machine(FIRST_MACHINE, "update-nodes nodes.toml")?;
+    life.remove("gateway.toml");
+    Check::Effect.require(printed.contains("gateway.toml"), "a gateway keeps its nodes without a warning")?;
     life.newest(FIRST_KEY).map(drop)
 }
 

@@ -373,7 +373,8 @@ impl Tenant<'_> {
     fn updating_machines(&self) -> String {
         format!(
             "run `keymesh agent config {} --out nodes.toml` in an empty directory, copy nodes.toml and nodes.pins to \
-             that tenant's machines and gateways, and run `keymesh-agent update-nodes nodes.toml` there",
+             that tenant's machines and gateways, and run `keymesh-agent update-nodes nodes.toml` there (if a \
+             gateway.toml sets `nodes`, copy that line from nodes.toml, too)",
             self.option()
         )
     }
