@@ -63,7 +63,7 @@ impl DiskName {
         let (name, spellings) = match provider {
             "aws" => {
                 let name = name.strip_prefix("/dev/").unwrap_or(name);
-                let is_device = ["sd", "xvd"].iter().filter_map(|start| name.strip_prefix(start)).any(|rest| {
+                let is_device = aws_slot(name).is_some_and(|rest| {
                     rest.len() <= 4 && rest.starts_with(|first: char| first.is_ascii_lowercase()) && is_plain(rest, "")
                 });
                 let is_root = ["sda", "sda1", "xvda"].contains(&name);
@@ -103,6 +103,16 @@ impl DiskName {
         self.path().is_none_or(|path| path.starts_with("/dev") && !is_kernel_name(path))
     }
 
+    /// Returns true if both names can mean one disk, as `sdf` and `xvdf` do on AWS's Xen machines.
+    #[doc(hidden)]
+    pub fn may_equal(&self, other: &Self) -> bool {
+        self == other || self.aws_slot().is_some_and(|slot| Some(slot) == other.aws_slot())
+    }
+
+    fn aws_slot(&self) -> Option<&str> {
+        split_cloud(&self.0).filter(|(provider, _)| *provider == "aws").and_then(|(_, name)| aws_slot(name))
+    }
+
     /// Returns true if the cloud reserves this name for disks that lose their data when the machine stops.
     pub fn is_temporary(&self) -> bool {
         let starts = ["aws:ephemeral", "gcp:local-nvme-ssd-", "gcp:local-ssd-", "azure:local", "azure:resource"];
@@ -133,6 +143,11 @@ impl fmt::Display for DiskName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.display().fmt(f)
     }
+}
+
+/// Returns the end of a device name on AWS, such as `f` for `sdf` and `xvdf`.
+fn aws_slot(name: &str) -> Option<&str> {
+    ["sd", "xvd"].iter().find_map(|start| name.strip_prefix(start))
 }
 
 fn split_cloud(name: &Path) -> Option<(&str, &str)> {

@@ -246,7 +246,6 @@ impl Template {
     /// Returns the disks as the agent names them.
     fn names(&self, fleet: &NewFleet) -> Result<Vec<(DiskName, &MountPoint)>, AdminError> {
         let mut all: Vec<(DiskName, &MountPoint)> = Vec::new();
-        let on_xen = |name: &DiskName| name.to_string().replace("aws:sd", "aws:xvd");
         for (text, mount) in &self.disks {
             let cloud = fleet.cloud.provider();
             let name = DiskName::in_template(cloud, text).map_err(|remedy| {
@@ -259,7 +258,7 @@ impl Template {
                 if *other == name {
                     return Err(AdminError::usage(format!("{name} is named twice")).hint("give each disk one --mount"));
                 }
-                if on_xen(other) == on_xen(&name) {
+                if other.may_equal(&name) {
                     return Err(AdminError::usage(format!(
                         "{other} and {name} are the same disk on some instance types"
                     ))
