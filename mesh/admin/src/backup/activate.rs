@@ -42,8 +42,20 @@ use crate::warning::WarningKind;
 /// The last line before the question whether to continue.
 const NOT_A_TEST: &str = "This is not a test of the backup; for that, use `keymesh backup test`.";
 
+/// The tenants that do not continue on the new nodes yet, with their names.
+pub(super) type WaitingTenants = BTreeMap<TenantId, String>;
+
 /// Plans the restore on the nodes with these invites. Its step replaces the nodes in the context.
 pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationReport>, AdminError> {
+    activate_with(env, invites, |report, _| report)
+}
+
+/// Like [`activate`]. `result` also gets the waiting tenants that the key may read, or `None` while the mesh itself waits.
+pub(super) fn activate_with<R: 'static>(
+    env: &Env,
+    invites: &[PathBuf],
+    result: fn(ActivationReport, Option<WaitingTenants>) -> R,
+) -> Result<Procedure<R>, AdminError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
     let invited = invites.iter().map(|path| read_invite(path, mesh)).collect::<Result<Vec<_>, _>>()?;
     let (cards, doors): (Vec<NodeCard>, Vec<Vec<Door>>) =
@@ -103,33 +115,45 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
         let notes = upgraded.values().cloned().collect();
         let mut report =
             ActivationReport { unrecoverable, unchecked, upgraded: notes, ..ActivationReport::new(&cards) };
+        let (mut has_moved, mut waiting) = (continues_on(&held.document, &cards), WaitingTenants::new());
         if is_operator {
             let changes = ChangeSet::on(held, doors.clone(), signer.clone());
             report
                 .documents
                 .push(continue_on(env, changes, &cards, RestoreRules::Present, |card| Body::AdmitNode(card.clone()))?);
+            has_moved = report.is_complete();
         }
-        for tenant in tenants.into_keys() {
+        for (tenant, name) in tenants {
             // A previous node that still runs has statements that the new ones lack.
-            match Reader::signed_in(env)?.all(&doors, tenant.into(), "the tenant") {
-                Ok(held) if !held.tenant().admins.contains_key(&signer.principal()) => {}
+            let waits = match Reader::signed_in(env)?.all(&doors, tenant.into(), "the tenant") {
+                Ok(held) if !held.tenant().admins.contains_key(&signer.principal()) => {
+                    !continues_on(&held.document, &cards)
+                }
                 Ok(held) => {
                     let excluded = without_leases(&held.document, &cards);
                     let place = |card: &NodeCard| Body::PlaceNode(placement(card, !excluded.contains(&card.node)));
                     let (name, changes) = (name_of(&held.document), ChangeSet::on(held, doors.clone(), signer.clone()));
                     let rules =
                         if upgraded.contains_key(&tenant) { RestoreRules::Newest } else { RestoreRules::Present };
-                    match continue_on(env, changes, &cards, rules, place) {
+                    let continued = continue_on(env, changes, &cards, rules, place);
+                    let waits = !continued.as_ref().is_ok_and(|document| document.sent.is_effective());
+                    match continued {
                         Ok(document) => report.documents.push(document),
                         Err(error) => drop(report.failed.insert(name, error.to_string())),
                     }
+                    waits
                 }
                 // Nodes refuse access to tenants of other users.
-                Err(error) if error.is_denied() => {}
-                Err(error) => drop(report.failed.insert(tenant.to_string(), error.to_string())),
-            }
+                Err(error) if error.is_denied() => false,
+                Err(error) => {
+                    report.failed.insert(tenant.to_string(), error.to_string());
+                    true
+                }
+            };
+            waiting.extend(waits.then_some((tenant, name)));
         }
-        Ok(Procedure::Done(report))
+        let waiting = (has_moved || report.is_complete()).then_some(waiting);
+        Ok(Procedure::Done(result(report, waiting)))
     }))
 }
 
@@ -137,7 +161,8 @@ pub fn activate(env: &Env, invites: &[PathBuf]) -> Result<Procedure<ActivationRe
 fn tenants(env: &Env, doors: &[Door], mesh: MeshId) -> BTreeMap<TenantId, String> {
     let statuses = connect::statuses(env, doors, mesh).into_iter().filter_map(|(_, status)| status.ok());
     let documents = statuses.flat_map(|status| status.documents).filter(|held| held.document != mesh.into());
-    documents.map(|held| (held.document.into(), held.name)).collect()
+    let named = |tenant: TenantId, name: String| (tenant, if name.is_empty() { tenant.to_string() } else { name });
+    documents.map(|held| named(held.document.into(), held.name)).collect()
 }
 
 /// The consequences of the restore for the tenants.
@@ -171,7 +196,7 @@ fn prospects(
         let held = match reader.all(doors, (*tenant).into(), "the tenant") {
             Ok(held) => held,
             Err(error) if error.is_denied() => {
-                prospects.unchecked.push(if name.is_empty() { tenant.to_string() } else { name.clone() });
+                prospects.unchecked.push(name.clone());
                 continue;
             }
             Err(error) => return Err(error),
@@ -297,6 +322,17 @@ fn unsigned_restore(document: &Document, me: &PrincipalId) -> Option<StatementId
     (may_sign && signatures.all(|one| graph.entries()[one].statement.author() != *me)).then_some(restore)
 }
 
+/// Returns the nodes that were removed from a document. A repeated restore must not bring them back.
+fn removed_nodes(document: &Document) -> BTreeSet<NodeId> {
+    let removed = document.graph().entries().iter().filter_map(|entry| match entry.statement.body()? {
+        Body::RemoveNode(node) | Body::DisplaceNode(node) => {
+            document.is_in_effect(&entry.statement.id()).then_some(*node)
+        }
+        _ => None,
+    });
+    removed.collect()
+}
+
 fn sign(
     env: &Env,
     mut changes: ChangeSet,
@@ -318,7 +354,8 @@ fn sign(
     };
     // Another admin may have completed this already.
     let (is_done, unsigned) = (continues_on(document, cards), unsigned_restore(document, &changes.signer.principal()));
-    for card in cards.iter().filter(|card| !members.contains(&card.node)) {
+    let removed = if is_done { removed_nodes(document) } else { BTreeSet::new() };
+    for card in cards.iter().filter(|card| !members.contains(&card.node) && !removed.contains(&card.node)) {
         changes.add(env, &add(card))?;
     }
     if !is_done {

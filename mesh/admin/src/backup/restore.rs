@@ -1,7 +1,7 @@
-//! Leads through the restore of a mesh on new nodes: [`activate`], [`resubmit`], and the recovery of each root.
+//! Leads through the restore of a mesh on new nodes: [`super::activate`], [`super::resubmit`], and the recovery of each root.
 //!
 //! The procedure stores only the requests for the holders. It finds its next step in the documents, and the holders' answers
-//! next to their request.
+//! next to their request. A tenant that lacks signatures delays no other one.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,12 +14,12 @@ use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
 
-use super::activate::activate;
+use super::activate::{WaitingTenants, activate_with};
 use super::cutoff;
 use super::destinations;
 use super::freshness;
 use super::merge::{Gathered, Merge};
-use super::resubmit::{restored, resubmit};
+use super::resubmit::{places_except, restored, resubmit_except};
 use crate::error::AdminError;
 use crate::node::invite::read_invite;
 use crate::node::invite::wait_for_start;
@@ -62,26 +62,27 @@ struct LostRoots {
     roots: Vec<(TenantId, RootId)>,
     /// The user's `--tenant`.
     tenant_flag: Option<String>,
+    waiting: WaitingTenants,
 }
 
 /// Takes all steps that the user's key may take.
 pub fn restore(env: &mut Env, mut restoring: Restoring) -> Result<Procedure<RestoreReport>, AdminError> {
     let cutoffs = restoring.sources.take().map(|merge| cutoffs(env, merge, &restoring.invites)).transpose()?;
-    activate(env, &restoring.invites)?.and_then(env, move |env, activation| {
+    let activation = activate_with(env, &restoring.invites, |report, waiting| (report, waiting))?;
+    activation.and_then(env, move |env, (activation, waiting)| {
         let mut report = RestoreReport::new(activation);
         report.cutoffs = cutoffs.unwrap_or_default();
-        if !report.activation.is_complete() {
-            return Ok(Procedure::Done(report));
-        }
+        let has_moved_any = report.activation.documents.iter().any(|document| document.sent.is_effective());
+        let Some(waiting) = waiting.filter(|_| has_moved_any) else { return Ok(Procedure::Done(report)) };
         env.forget_mesh_document();
-        let mut waived = still_awaited(env, &restoring.waive)?;
+        let mut waived = still_awaited(env, &restoring.waive, &waiting)?;
         if restoring.waives_absent {
-            waived.extend(absent(env, &report.cutoffs)?);
+            waived.extend(absent(env, &report.cutoffs, &waiting)?);
         }
-        Procedure::from(resubmit(env, &waived)?).and_then(env, move |env, resubmitted| {
+        Procedure::from(resubmit_except(env, &waived, &waiting)?).and_then(env, move |env, resubmitted| {
             report.resubmitted = Some(resubmitted);
             env.forget_mesh_document();
-            let lost = lost_roots(env, &restoring.to)?;
+            let lost = lost_roots(env, &restoring.to, waiting)?;
             recover_each(env, restoring, lost, report)
         })
     })
@@ -125,8 +126,8 @@ fn cutoffs(env: &Env, mut merge: Merge, invites: &[PathBuf]) -> Result<Vec<Cutof
 }
 
 /// Returns the ids of the awaited admins who have not signed the restore, in the user's documents. Warns of what that loses.
-fn absent(env: &Env, cutoffs: &[Cutoff]) -> Result<BTreeSet<String>, AdminError> {
-    let (places, me, mut absent) = (Places::read(env)?, env.signer()?.principal(), BTreeSet::new());
+fn absent(env: &Env, cutoffs: &[Cutoff], waiting: &WaitingTenants) -> Result<BTreeSet<String>, AdminError> {
+    let (places, me, mut absent) = (places_except(env, waiting)?, env.signer()?.principal(), BTreeSet::new());
     for document in places.read.iter().filter(|place| place.admins().contains_key(&me)).map(Place::document) {
         let (present, name) = (signers_of_restore(document), name_of(document));
         let awaited = restored(document).into_iter().flat_map(Restored::unconfirmed);
@@ -158,11 +159,11 @@ fn signers_of_restore(document: &Document) -> BTreeSet<PrincipalId> {
 }
 
 /// Omits the admins that the documents no longer wait for, so that the same command can be repeated.
-fn still_awaited(env: &Env, waive: &[String]) -> Result<Vec<String>, AdminError> {
+fn still_awaited(env: &Env, waive: &[String], waiting: &WaitingTenants) -> Result<Vec<String>, AdminError> {
     if waive.is_empty() {
         return Ok(Vec::new());
     }
-    let places = Places::read(env)?;
+    let places = places_except(env, waiting)?;
     let all: Vec<&Restored> = places.read.iter().filter_map(|place| restored(place.document())).collect();
     let is_settled = |text: &&String| {
         let is_meant = |(id, name): (&PrincipalId, &String)| name == *text || id.to_string() == **text;
@@ -173,10 +174,10 @@ fn still_awaited(env: &Env, waive: &[String]) -> Result<Vec<String>, AdminError>
 
 /// Returns the roots without custodians in the tenants of which the user is an admin. `--to` concerns only the selected tenant, so
 /// this leaves out the other tenants if it is given, and those of their roots that need it.
-fn lost_roots(env: &Env, to: &[CommitteeText]) -> Result<LostRoots, AdminError> {
-    let (places, me, mut roots) = (Places::read(env)?, env.signer()?.principal(), Vec::new());
+fn lost_roots(env: &Env, to: &[CommitteeText], waiting: WaitingTenants) -> Result<LostRoots, AdminError> {
+    let (places, me, mut roots) = (places_except(env, &waiting)?, env.signer()?.principal(), Vec::new());
     // An operator may have no tenant.
-    let selected = tenant_lookup::tenant_id(env, None).ok();
+    let selected = tenant_lookup::tenant_id(env, None).ok().filter(|tenant| !waiting.contains_key(tenant));
     for tenant in places.read.iter().filter_map(|place| place.document().tenant()).filter(|one| one.is_admin(&me)) {
         let is_meant = |root: &RootId| {
             selected == Some(tenant.tenant) || (to.is_empty() && custodians(env, tenant, root, to).is_ok())
@@ -190,7 +191,7 @@ fn lost_roots(env: &Env, to: &[CommitteeText]) -> Result<LostRoots, AdminError> 
     {
         return Err(error);
     }
-    Ok(LostRoots { roots, tenant_flag: env.tenant_flag().map(str::to_owned) })
+    Ok(LostRoots { roots, tenant_flag: env.tenant_flag().map(str::to_owned), waiting })
 }
 
 fn recover_each(
@@ -201,7 +202,7 @@ fn recover_each(
 ) -> Result<Procedure<RestoreReport>, AdminError> {
     let Some((tenant, root)) = lost.roots.pop() else {
         env.set_tenant_flag(lost.tenant_flag);
-        return finish(env, report).map(Procedure::Done);
+        return finish(env, report, &lost.waiting).map(Procedure::Done);
     };
     env.set_tenant_flag(Some(tenant.to_string()));
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
@@ -277,14 +278,21 @@ fn answers(request: &Path) -> Result<Vec<PathBuf>, AdminError> {
 }
 
 /// Adds what is left in all documents that the user may read.
-fn finish(env: &Env, mut report: RestoreReport) -> Result<RestoreReport, AdminError> {
-    let places = Places::read(env)?;
+fn finish(env: &Env, mut report: RestoreReport, waiting: &WaitingTenants) -> Result<RestoreReport, AdminError> {
+    let places = Places::read_all(env)?;
+    let selected = env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?;
+    report.unfinished_tenants.extend(waiting.values().cloned());
     for document in places.read.iter().map(|place| place.document()) {
         let operators =
             document.mesh().and_then(|mesh| mesh.restored.as_ref()).into_iter().flat_map(|one| one.unconfirmed());
         report.awaited.extend(operators.map(|(_, name)| name.clone()));
-        let Some(tenant) = document.tenant() else { continue };
-        report.awaited.extend(tenant.awaited_denials());
+        let Some(tenant) = document.tenant().filter(|one| !waiting.contains_key(&one.tenant)) else { continue };
+        let awaited = BTreeSet::from_iter(tenant.awaited_denials());
+        if !awaited.is_empty() && selected.is_some_and(|selected| selected != tenant.tenant) {
+            report.unfinished_tenants.insert(tenant.name.clone());
+            continue;
+        }
+        report.awaited.extend(awaited);
         for root in tenant.lost_roots().map(|root| root.id).filter(|root| !is_given_up(tenant, root)) {
             let requested = report.requests.iter().find(|(id, _)| *id == root).map(|(_, stage)| stage.clone());
             let other = recover::newest_dealt_set(document, tenant, &root)

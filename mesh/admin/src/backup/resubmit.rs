@@ -13,6 +13,7 @@ use keymesh_wire::body::{Body, DenialWaiver, KeyState, Verdict};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::printable::shell_word;
 
+use crate::backup::activate::WaitingTenants;
 use crate::backup::snapshot::Source;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
@@ -35,20 +36,36 @@ const SHOWN_DENIALS: usize = 10;
 
 /// Signs what the documents lack of the journal, and waivers for the admins in `waive`.
 pub fn resubmit(env: &Env, waive: &[String]) -> Result<Plan<ResubmitReport>, AdminError> {
+    resubmit_except(env, waive, &WaitingTenants::new())
+}
+
+/// Reads the documents that the user has selected, except the `waiting` tenants.
+pub(super) fn places_except(env: &Env, waiting: &WaitingTenants) -> Result<Places, AdminError> {
+    Places::read_unless(env, |tenant| waiting.contains_key(tenant))
+}
+
+/// Like [`resubmit`], without the `waiting` tenants.
+pub(super) fn resubmit_except(
+    env: &Env,
+    waive: &[String],
+    waiting: &WaitingTenants,
+) -> Result<Plan<ResubmitReport>, AdminError> {
     let signer = env.signer()?;
     let context = env.context_path()?;
     let journal = Journal::read(context, &signer.principal())
         .map_err(|source| AdminError::file(denial_journal::path(context), "read", source))?;
     let recorded = journal.denials().count();
-    let places = match Places::read(env) {
+    let places = match places_except(env, waiting) {
         Err(error) if error.is_denied() && recorded > 0 => {
             return in_part(env, &journal).map_err(|error| without_rights(error, &newest_denials(&journal)));
         }
         places => places?,
     };
     let unread = places.gaps();
-    let is_unread =
-        |denial: &&Decision| places.read.iter().all(|place| place.document().id() != denial.proposal.document());
+    let is_unread = |denial: &&Decision| {
+        let id = denial.proposal.document();
+        !waiting.contains_key(&id.into()) && places.read.iter().all(|place| place.document().id() != id)
+    };
     let unchecked = journal.denials().filter(is_unread).filter(|_| env.tenant_flag().is_none());
     let unchecked: Vec<String> = unchecked.map(|denial| words(&denial.body)).collect();
     let own_rules = rules::read(context).map_err(|source| AdminError::file(rules::path(context), "read", source))?;
@@ -57,7 +74,7 @@ pub fn resubmit(env: &Env, waive: &[String]) -> Result<Plan<ResubmitReport>, Adm
         let mut changes = ChangeSet::on(held, doors, signer.clone()).without_journal();
         let mut denials = sign_again(env, &mut changes, &journal, &names)?;
         let document = &changes.held.document;
-        let lost = rules::lost(&own_rules, document).into_iter();
+        let lost = rules::lost(&own_rules, document, env.now()).into_iter();
         denials.lost_rules = lost.map(|rule| describe_body(rule, document.tenant(), Some(document), &names)).collect();
         if journal.awaits_second_halt(document, env.now()) {
             env.warn(WarningKind::WiderAccess, format_args!(
@@ -84,7 +101,8 @@ pub fn resubmit(env: &Env, waive: &[String]) -> Result<Plan<ResubmitReport>, Adm
             signed.push((changes, denials));
         }
     }
-    if let Some(name) = unknown.first() {
+    // The name may be meant for a tenant that waits.
+    if let Some(name) = unknown.first().filter(|_| waiting.is_empty()) {
         return Err(AdminError::usage(format!("nothing waits for the denials of {name}, so nothing was signed"))
             .hint("other admins may have waived them already; `keymesh status` names the admins who are missing"));
     }

@@ -53,7 +53,13 @@ impl CheckedMerge {
 
 impl Render for CheckedMerge {
     fn text(&self, view: &View) -> String {
-        let (text, versions) = (self.merged.text(view), count(self.unrecoverable_versions, "key version"));
+        let (mut text, versions) = (self.merged.text(view), count(self.unrecoverable_versions, "key version"));
+        if self.is_bad() {
+            text.push_str(
+                "\nNOTE: if the nodes are lost and nothing more can be read, restore a merge of all sources even if it is \
+                 incomplete, because a damaged source can have the only copy of a key",
+            );
+        }
         match self.unrecoverable_versions {
             0 => text,
             _ => {

@@ -118,6 +118,9 @@ pub struct RestoreReport {
     pub cutoffs: Vec<Cutoff>,
     /// The operators and admins for whose denials releases wait.
     pub awaited: BTreeSet<String>,
+    /// The tenants that wait for their admins, and that this run left out because they have not moved or are not selected.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unfinished_tenants: BTreeSet<String>,
     /// The roots that have no custodians yet.
     pub roots: Vec<RootProgress>,
     /// The roots whose recovery this command worked on.
@@ -153,14 +156,26 @@ pub enum RootStage {
 
 impl RestoreReport {
     pub(crate) fn new(activation: ActivationReport) -> Self {
-        let (awaited, roots, requests, answers) = Default::default();
-        Self { activation, resubmitted: None, cutoffs: Vec::new(), awaited, roots, requests, answers }
+        let (awaited, unfinished_tenants, roots, requests, answers) = Default::default();
+        Self {
+            activation,
+            resubmitted: None,
+            cutoffs: Vec::new(),
+            awaited,
+            unfinished_tenants,
+            roots,
+            requests,
+            answers,
+        }
     }
 
     /// Returns true if repeating the command would restore nothing more.
     fn is_done(&self) -> bool {
         let is_lost = |root: &RootProgress| matches!(root.stage, RootStage::NoHolders);
-        self.resubmitted.is_some() && self.awaited.is_empty() && self.roots.iter().all(is_lost)
+        self.resubmitted.as_ref().is_some_and(|resubmitted| !resubmitted.needs_another_round())
+            && self.unfinished_tenants.is_empty()
+            && self.awaited.is_empty()
+            && self.roots.iter().all(is_lost)
     }
 }
 
@@ -204,6 +219,10 @@ impl Render for RestoreReport {
             ));
         }
         lines.extend(self.roots.iter().map(RootProgress::next_step));
+        lines.extend(self.unfinished_tenants.iter().map(|name| {
+            let name = printable(&shell_word(name));
+            format!("Next: tenant {name} is not restored yet; its admins run this command with --tenant {name}, or without --tenant")
+        }));
         if self.is_done() {
             let is_all = self.roots.is_empty() && !resubmitted.lacks_decisions();
             let what = if is_all { "everything" } else { "everything else" };
@@ -217,5 +236,23 @@ impl Render for RestoreReport {
 
     fn is_bad(&self) -> bool {
         !self.is_done() || !self.roots.is_empty() || self.resubmitted.as_ref().is_some_and(Render::is_bad)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::resubmitted::ResubmittedDenials;
+
+    #[test]
+    fn a_restore_is_not_done_while_it_advises_another_round() {
+        let is_done = |lifts, waiting| {
+            let documents =
+                vec![ResubmittedDenials { lifted: vec![String::new(); lifts], waiting, ..Default::default() }];
+            let resubmitted =
+                Some(ResubmitReport { recorded: 1, documents, unread: Vec::new(), unchecked: Vec::new() });
+            RestoreReport { resubmitted, ..RestoreReport::new(ActivationReport::new(&[])) }.is_done()
+        };
+        assert_eq!([is_done(1, 1), is_done(1, 0), is_done(0, 1)], [false, true, true]);
     }
 }

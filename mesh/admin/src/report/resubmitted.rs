@@ -42,7 +42,7 @@ pub struct ResubmittedDenials {
     /// The owners and fleets whose changes cannot be signed again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub not_repeated: Vec<String>,
-    /// Descriptions of the policies and clients that were signed on this machine after the backup, and that are not in effect.
+    /// Descriptions of the policies, clients and other rules that were signed on this machine after the backup, and that are not in effect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_rules: Vec<String>,
     /// Descriptions of the lifts of denials that were signed again.
@@ -133,6 +133,11 @@ impl ResubmitReport {
     /// Returns true if the report names decisions that have not returned.
     pub(super) fn lacks_decisions(&self) -> bool {
         self.is_bad() || self.documents.iter().any(|one| one.waiting > 0 || !one.lost_rules.is_empty())
+    }
+
+    /// Returns true if the report advises all admins to repeat the command.
+    pub(super) fn needs_another_round(&self) -> bool {
+        self.documents.iter().any(|one| one.waiting > 0 && one.has_statements())
     }
 
     /// Returns true if something was signed, is missing, or could not be checked.
@@ -241,8 +246,8 @@ fn describe(denials: &ResubmittedDenials) -> String {
     }
     for what in &denials.lost_rules {
         text.push_str(&format!(
-            "\n  WARNING: the backup lacks your proposal to {}. If it excluded machines or tokens, they have access again; \
-             repeat it",
+            "\n  WARNING: the backup lacks your proposal to {}. The earlier rule applies again, and may allow more; \
+             repeat the proposal if you still want it",
             printable(what)
         ));
     }
@@ -250,7 +255,7 @@ fn describe(denials: &ResubmittedDenials) -> String {
         text.push_str(&format!(
             "\n  WARNING: your change of {what} has not returned, so an earlier one applies. A later proposal waits, or its \
              keyring is lost. Repeat this command after all admins have run it. If this warning stays, decide again with \
-             `keymesh key assign` or `keymesh fleet add`"
+             `keymesh key assign{tenant}` or `keymesh fleet add{tenant}`"
         ));
     }
     for admin in &denials.waived {

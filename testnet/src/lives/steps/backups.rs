@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Step, fleets, machines, nodes, people};
 use crate::lives::commands::words;
-use crate::lives::fault::Fault;
+use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{Backup, FOUNDERS, KeyState, Model, NodeState, Root};
 use crate::testnet::TIMEOUT;
@@ -125,6 +125,7 @@ fn restore_with_survivor(life: &mut Life) -> Result<(), Fault> {
 /// Destroys all nodes except a `survivor`, and continues on three new ones.
 fn restore(life: &mut Life, survivor: Option<&str>) -> Result<(), Fault> {
     let backup = life.model.backup.take().expect("the step's weight needs a backup");
+    let has_new_rule = survivor.is_none() && life.may("ann", "tenant set --endorsements 3")?.succeeded();
     life.say(format!("three new nodes are restored from {}, and replace all others", backup.file));
     let mut destroyed = life.model.running_nodes();
     destroyed.retain(|node| Some(node.as_str()) != survivor);
@@ -140,11 +141,17 @@ fn restore(life: &mut Life, survivor: Option<&str>) -> Result<(), Fault> {
     }
     let order = life.dice.shuffle(FOUNDERS);
     life.interrupt(&life.keymesh(&order[0]), &line)?;
-    for person in &order {
-        life.must(person, &line)?;
-    }
+    life.must(&order[0], &line)?;
+    life.must(&order[1], &line)?;
+    // Machines that know later operators need more signatures than the nodes.
+    let last = life.must(&order[2], &line)?.value;
+    let has_signed = !list(&last["documents"][0]["statements"]).is_empty();
+    Check::Effect.require(has_signed, format!("the last operator did not sign the restore: {last}"))?;
     life.model.restore(&backup);
-    resubmit(life, &backup)
+    resubmit(life, &backup)?;
+    let report = life.must("ann", "backup resubmit")?.value.to_string();
+    Check::Status
+        .require(!has_new_rule || report.contains("require 3 admins"), format!("a lost rule is not named: {report}"))
 }
 
 /// Lets everyone sign their denials again.

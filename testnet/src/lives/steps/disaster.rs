@@ -4,17 +4,18 @@ use std::thread;
 use std::time::Duration;
 
 use super::production::DESTINATIONS;
-use super::{Step, backups, nodes, roots};
+use super::{Step, backups, nodes, roots, second_tenant};
 use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
-use crate::lives::model::{Data, KeyState, NodeState};
+use crate::lives::model::{Data, FOUNDERS, KeyState, NodeState};
 use crate::topology::Place;
 
 pub const LAST_STEP: &str = "end-with-disaster";
 /// The time within which running nodes write a change to their destinations.
 pub const WRITING_TIME: Duration = Duration::from_secs(3);
 const MERGED: &str = "all.backup";
+const RESTORE: &str = "restore r1/invite.json r2/invite.json r3/invite.json";
 /// The number of rounds within which `keymesh restore` has to end, if all admins run it in each.
 const ROUNDS: usize = 6;
 
@@ -49,6 +50,10 @@ pub fn merge_from(life: &Life, destinations: &str, key: &str) -> Result<(), Faul
 
 /// Restores the mesh. Only volumes have to open afterwards, because nothing else waits for a backup or for recovery holders.
 fn end(life: &mut Life) -> Result<(), Fault> {
+    let has_more_tenants = life.model.unfinished() == 0 && life.dice.one_in(3, "more tenants");
+    if has_more_tenants {
+        add_tenants(life)?;
+    }
     if life.model.unfinished() == 0 && life.dice.one_in(3, "lose a new root") {
         roots::replace(life)?;
     }
@@ -62,13 +67,45 @@ fn end(life: &mut Life) -> Result<(), Fault> {
         thread::sleep(WRITING_TIME);
     }
     let line = replace_nodes(life, &old)?;
-    restore(life, &line)?;
+    let is_complete = restore(life, &line, "acme", &life.model.admins())?;
+    if life.model.second_tenant.is_some() {
+        Check::Status.require(!is_complete, "the restore succeeds although the second tenant has no custodians")?;
+        restore(life, &format!("{RESTORE} {}", second_tenant::OPTION), "twin", &FOUNDERS.map(str::to_owned))?;
+    }
+    if has_more_tenants {
+        check_displaced_node(life, &line)?;
+    }
     let waiting = life.must("bob", "pending")?.value.to_string();
     let is_left = ["\"admit-node\"", "\"place-node\"", "\"restore\""].iter().any(|kind| waiting.contains(kind));
     Check::Advice.require(!is_left, format!("proposals of an abandoned restore wait for endorsements: {waiting}"))?;
     life.model.has_ended = true;
     check_lost_root(life)?;
     nodes::configure_machines(life)
+}
+
+/// Gives Ann a tenant in which she decides alone, and one that cannot be restored because its other admin is absent.
+fn add_tenants(life: &mut Life) -> Result<(), Fault> {
+    let (nodes, absent) = (life.model.root().custodians.join(" "), life.net.new_person("absent")?);
+    let admins = format!("--admin ann=people/ann.key --admin absent={absent} --endorsements 1");
+    life.must("ann", &format!("tenant create stalled --nodes {nodes} {admins}"))?;
+    life.must("ann", &format!("tenant create solo --nodes {nodes}"))?;
+    life.soon(|| {
+        merge(life)?;
+        let line = format!("--json backup verify {MERGED} --holder safe.holder-key");
+        let report = life.keymesh("ann").run(words(&line))?.printed().value;
+        let has = |name| list(&report["documents"]).iter().any(|one| one["name"] == name && one["block"] != 0);
+        Check::Lost
+            .require(has("tenant stalled") && has("tenant solo"), format!("the backups lack a new tenant: {report}"))
+    })
+}
+
+/// A repeated restore does not bring back a node that was displaced since.
+fn check_displaced_node(life: &mut Life, line: &str) -> Result<(), Fault> {
+    life.must("ann", "tenant displace r3 --tenant solo")?;
+    let report = life.keymesh("ann").with(["--json"]).run(words(line))?.printed().value;
+    let solo = list(&report["activation"]["documents"]).iter().find(|one| one["name"] == "tenant solo");
+    let is_unchanged = solo.is_some_and(|solo| list(&solo["statements"]).is_empty());
+    Check::Refusal.require(is_unchanged, format!("a repeated restore places a displaced node: {report}"))
 }
 
 /// A root without holders is shown as lost, and gets no new keys.
@@ -90,12 +127,11 @@ fn replace_nodes(life: &mut Life, old: &[usize]) -> Result<String, Fault> {
     life.model.nodes.clear();
     merge(life)?;
     let (file, holder, mut line) =
-        (life.net.dir.join(MERGED), life.net.dir.join("safe.holder-key"), "restore".to_owned());
+        (life.net.dir.join(MERGED), life.net.dir.join("safe.holder-key"), RESTORE.to_owned());
     for (number, index) in (1..).zip(old) {
         let place = Place::named(&format!("r{number}"), life.net.nodes[*index].place.zone);
         life.net.restore_instead_of(*index, place, &file, &holder)?;
         life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
-        line += &format!(" {}/invite.json", place.name);
     }
     if life.model.has_two_committees {
         line += r#" --to "2 of r1 r2 r3" --to "2 of r3 r2 r1""#;
@@ -103,17 +139,20 @@ fn replace_nodes(life: &mut Life, old: &[usize]) -> Result<String, Fault> {
     Ok(line)
 }
 
-/// Lets the admins repeat the command, and the holders answer, until only roots without holders are left.
-fn restore(life: &mut Life, line: &str) -> Result<(), Fault> {
-    let (admins, mut last) = (life.model.admins(), String::new());
+/// Lets the admins repeat the command, and the holders answer, until a tenant lacks only roots without holders. Returns true if
+/// the command then succeeded.
+fn restore(life: &mut Life, line: &str, tenant: &str, admins: &[String]) -> Result<bool, Fault> {
+    let mut last = String::new();
     for person in admins.iter().cycle().take(ROUNDS * admins.len()) {
         life.say(format!("{person}$ keymesh {line}"));
         let answer = life.keymesh(person).with(["--json"]).run(words(line))?;
         let report = answer.printed().value;
-        let (roots, has_denials) = (list(&report["roots"]), report["resubmitted"].is_object());
+        let roots = Vec::from_iter(list(&report["roots"]).iter().filter(|root| root["tenant"] == tenant));
+        let has_denials =
+            report["resubmitted"].is_object() && list(&report["unfinished_tenants"]).iter().all(|name| name != tenant);
         if has_denials && list(&report["awaited"]).is_empty() && roots.iter().all(|root| root["stage"] == "no-holders")
         {
-            return Ok(());
+            return Ok(answer.succeeded());
         }
         for request in roots.iter().filter(|root| root["stage"] == "holders").map(|root| text(&root["request"])) {
             backups::answer(life, request.trim_end_matches(".request"))?;
