@@ -11,7 +11,8 @@ const LIVES: [&str; 5] = [
     "launch-fleet-machine:21 rotate-own-key:22 \
      add-machine:1 hang-node:23 hang-disk:25 cut-off-node:24 lose-node:2 replace-node:3 back-up:4 add-admin:5 revoke-machine:6 lose-everything:7 recover-roots:8 \
      repeat-revoked-grant:9 create-key:10 add-machine:11 reinstall-machine:12 apply-file:13 propose-file:14",
-    "miss-person:8 add-machine:1 back-up:2 require-backup:3 add-machine:4 revoke-machine:5 lose-all-but-one:6 recover-roots:7",
+    "miss-person:8 revoke-candidate:9 lower-endorsements:10 \
+     add-machine:1 back-up:2 require-backup:3 add-machine:4 revoke-machine:5 lose-all-but-one:6 recover-roots:7",
     // A successor, and then three new system disks in one machine. Later, a disk is replaced, and stopped owners return.
     "launch-fleet-machine:1 replace-fleet-machine:3 replace-fleet-machine:5 replace-fleet-machine:6 replace-fleet-machine:7 \
      back-up:12 lose-everything:13 recover-roots:14 rebuild-replica:15 owners-return:16",

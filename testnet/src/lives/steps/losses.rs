@@ -73,6 +73,9 @@ fn miss_person(life: &mut Life) -> Result<(), Fault> {
             let conditions = life.look("status")?.value["conditions"].to_string();
             Check::Status.require(conditions.contains("lost-redundancy"), "it does not warn of a lost row")
         })?;
+        let history = life.look(&format!("person history {lost}"))?.value.to_string();
+        Check::Effect
+            .require(history.contains(&format!("suspend {loss} {lost}")), format!("no {loss} in {history}"))?;
         // The next suspension has to warn nevertheless.
         life.soon(|| {
             let is_accepted = life.keymesh("ann").run(["status", "--accept-losses"])?.succeeded();
