@@ -240,7 +240,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
     if is_current && !life.dice.one_in(3, "only scripts") {
         replace_at_terminals(life, &line)?;
     }
-    let mut is_done = false;
+    let (mut is_done, mut advice) = (false, String::new());
     for person in order.iter().cycle().take(REPLACEMENT_RUNS) {
         life.say(format!("{person}$ keymesh {line}"));
         let answer = life.keymesh(person).run(words(&line))?;
@@ -248,7 +248,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         if is_done {
             break;
         }
-        let advice = output(&answer);
+        advice = output(&answer);
         if advice.contains("repeat the command then") {
             time::pass(life, 2)?;
         } else if advice.contains("add --machines-ready") {
@@ -256,7 +256,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
             line += " --machines-ready";
         }
     }
-    Check::Manual.require(is_done, format!("`keymesh {line}` does not end although everyone has run it"))?;
+    Check::Manual.require(is_done, format!("`keymesh {line}` does not end although everyone has run it: {advice}"))?;
     let saves = life.model.nodes.remove(old) == Some(NodeState::Member) && is_current;
     if saves {
         life.say(format!("ann$ keymesh audit save {old}"));

@@ -40,7 +40,8 @@ pub const STEPS: &[Step] = &[
             life.must("ann", &format!("holder new {name} --out {name}.holder-key"))?;
             back_up_to(life, &["safe", &name])?;
             ensure_holders(life)?;
-            life.must_agree(&format!("backup require {name}.holder")).map(drop)
+            let committee = if life.model.has_two_committees { " --committee 1" } else { "" };
+            life.must_agree(&format!("backup require {name}.holder{committee}")).map(drop)
         },
     },
     Step {
