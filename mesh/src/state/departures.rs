@@ -38,8 +38,11 @@ impl Document {
     /// Returns what the mesh's document says about a node.
     pub fn standing(&self, node: &NodeId) -> Standing {
         let Some(mesh) = self.mesh() else { return Standing::Unknown };
+        // An admission cannot undo a later removal, even if operators still endorse it.
+        let follows_removals =
+            |index| self.authority().removals_of(node).into_iter().all(|removal| self.graph().precedes(removal, index));
         let admission = |id: &StatementId| match self.graph().get(id).and_then(|statement| statement.body()) {
-            Some(Body::AdmitNode(card)) => card.node == *node,
+            Some(Body::AdmitNode(card)) => card.node == *node && self.graph().index(id).is_some_and(follows_removals),
             _ => false,
         };
         if self.has_replaced(node) {

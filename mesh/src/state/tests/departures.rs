@@ -55,6 +55,19 @@ fn a_new_node_knows_whether_operators_have_to_agree() {
 }
 
 #[test]
+fn a_node_is_removed_although_an_earlier_admission_still_waits() {
+    let mut builder = DocumentBuilder::mesh(&["ann", "bob"], 2);
+    builder.sign("bob", &Body::AdmitNode(card("n1")));
+    for decision in [Body::AdmitNode(card("n1")), Body::RemoveNode(who("n1"))] {
+        let proposal = builder.sign("ann", &decision);
+        builder.endorse("bob", proposal);
+    }
+    assert_eq!(standing(&builder, "n1"), Standing::Removed);
+    builder.sign("ann", &Body::AdmitNode(card("n1")));
+    assert_eq!(standing(&builder, "n1"), Standing::Proposed);
+}
+
+#[test]
 fn a_removal_that_is_endorsed_after_its_block_causes_another_block() {
     let mut builder = DocumentBuilder::mesh(&["ann", "bob", "cem"], 1);
     for node in ["n1", "n2", "n3"] {
