@@ -503,7 +503,8 @@ fn awaited_nodes(mesh: &Document) -> Vec<String> {
         Body::AdmitNode(card) => Some(card),
         _ => None,
     });
-    let awaited = cards.filter(|card| !state.nodes.contains_key(&card.node));
+    let awaited =
+        cards.filter(|card| !state.nodes.contains_key(&card.node) && connect::expected_nodes(mesh).contains(card));
     let mut names: Vec<String> = awaited.map(|card| card.name.clone()).collect();
     names.sort_by_cached_key(|name| natural_key(name.as_str()));
     names.dedup();

@@ -10,6 +10,7 @@
 //! because that cannot be undone. A run can also stay until the others have signed (`waiting`).
 
 mod nodes;
+mod spare;
 mod tenant;
 mod turn;
 mod waiting;
@@ -99,6 +100,8 @@ struct Run {
     round: Option<Round>,
     /// The step that has to be applied before the run continues.
     next: Option<Signing>,
+    /// The steps that follow if this round is the last one.
+    withdrawals: Vec<Signing>,
     /// True once the user has agreed to the replacement.
     is_agreed: bool,
     /// True if the last round signed something.
@@ -122,7 +125,7 @@ pub fn replace_with_others(
     let only = env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?;
     let nodes = Nodes::find(env.mesh_document()?, &command)?;
     let report = HandoverReport { leaving: names_of(&nodes.leaving), ..HandoverReport::default() };
-    let (up, signed, endorsed, copied, round, next) = Default::default();
+    let (up, signed, endorsed, copied, round, next, withdrawals) = Default::default();
     let (is_agreed, has_signed) = (false, false);
     let waiting = Waiting::new(env.platform.instant(), command.wait, patience);
     let mut run = Run {
@@ -137,6 +140,7 @@ pub fn replace_with_others(
         report,
         round,
         next,
+        withdrawals,
         is_agreed,
         has_signed,
         waiting,
@@ -162,6 +166,10 @@ impl Run {
                 None if self.awaits_next_round(env) => {
                     env.forget_mesh_document();
                     self.begin_round(env)
+                }
+                None if !self.withdrawals.is_empty() => {
+                    self.next = self.withdrawals.pop();
+                    Ok(())
                 }
                 None => return Ok(Draft::with(self).step(|env, run| run.end(env).map(Procedure::Done))),
             };
@@ -217,7 +225,7 @@ impl Run {
 
     /// Reads everything, and admits the successors. The round ends here until that is done.
     fn begin_round(&mut self, env: &mut Env) -> Result<(), AdminError> {
-        (self.report.steps, self.report.afterwards, self.report.unconfirmed) = Default::default();
+        (self.report.steps, self.report.afterwards, self.report.unconfirmed, self.withdrawals) = Default::default();
         let (mesh, reports) = (env.mesh_document()?.clone(), query_nodes(env)?.1);
         self.up = surroundings(&reports, BTreeMap::new(), env.now()).up;
         let stuck = without_quorum(&mesh, &self.up);
@@ -226,6 +234,7 @@ impl Run {
         if !self.admit(&mesh, stuck.clone()) {
             return Ok(());
         }
+        self.note_spare_proposals(&mesh.document, ChangeSet::on_mesh);
         // Without their doors, the command could read nothing once the other nodes are gone.
         for card in &self.nodes.successors {
             if env.context.nodes.iter().all(|known| known.node != card.node) {

@@ -23,6 +23,7 @@ use keymesh_client::error::ClientError;
 use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::roster_file::RosterFile;
 use keymesh_entries::status::NodeStatus;
+use keymesh_mesh::state::departures::Standing;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::api::{Addresses, DocumentStatements, Status, Submit, Submitted};
 use keymesh_wire::body::{Body, NodeCard};
@@ -406,7 +407,7 @@ pub fn every_door(env: &Env, mesh: &Document) -> Vec<Door> {
 pub fn expected_nodes(mesh: &Document) -> Vec<&NodeCard> {
     let admitted = mesh.mesh().into_iter().flat_map(|state| state.nodes.values());
     let waiting = Proposal::all_decisions(mesh).filter_map(|(_, decision)| match decision {
-        Body::AdmitNode(card) => Some(card),
+        Body::AdmitNode(card) if mesh.standing(&card.node) != Standing::Removed => Some(card),
         _ => None,
     });
     admitted.chain(waiting).collect()

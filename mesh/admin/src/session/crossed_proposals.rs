@@ -18,6 +18,7 @@ use super::change_set::{ChangeSet, SubmitReport, status_of};
 use super::connect::NodeSelection;
 use super::env::Env;
 use super::equal_proposal::{self, EqualProposal};
+use super::final_rights::ensure_newest_mesh_rules;
 use crate::error::AdminError;
 use crate::report::outcome::{SentStatement, StatementStatus};
 
@@ -69,6 +70,12 @@ pub fn settle<'s>(env: &Env, sent: impl Iterator<Item = &'s mut SentStatement>) 
     Ok(())
 }
 
+/// Returns the proposals that `who` can withdraw, and for which an equal one is in effect.
+pub(crate) fn spare<'d>(document: &'d Document, who: &PrincipalId) -> Vec<&'d CheckedStatement> {
+    let own = Proposal::all(document).map(|one| one.statement).filter(|one| can_withdraw(document, who, &one.id()));
+    own.filter(|one| one.body().is_some_and(|body| equal_proposal::done(document, body).is_some())).collect()
+}
+
 /// Returns the best proposal with the content of this one, which can be this one itself.
 fn equal_to(document: &Document, who: &PrincipalId, proposal: &StatementId) -> Option<EqualProposal> {
     equal_proposal::find(document, who, document.graph().get(proposal)?.body()?)
@@ -87,7 +94,7 @@ fn repetitions(document: &Document, who: &PrincipalId, first: &CheckedStatement)
 
 fn can_withdraw(document: &Document, who: &PrincipalId, proposal: &StatementId) -> bool {
     let is_own = |made: &CheckedStatement| made.author() == *who && made.body().is_some_and(Body::can_be_withdrawn);
-    document.tenant().is_some_and(|tenant| tenant.is_at_level_3())
+    document.tenant().map_or_else(|| ensure_newest_mesh_rules(document).is_ok(), |tenant| tenant.is_at_level_3())
         && document.graph().get(proposal).is_some_and(is_own)
         && matches!(status_of(document, proposal), StatementStatus::Waits { .. })
 }

@@ -1,5 +1,6 @@
 //! Nodes are added, restarted, lost, replaced and erased.
 
+use std::collections::BTreeSet;
 use std::{fs, thread};
 
 use super::{Step, time};
@@ -278,6 +279,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
 
 /// Lets all founders run the command once, at the same time. No run may end for lack of a signature.
 fn replace_at_terminals(life: &mut Life, line: &str) -> Result<(), Fault> {
+    let earlier = life.soon(|| waiting_steps(life))?;
     life.say(format!("all founders, at terminals$ keymesh {line}"));
     let line = &format!("{line} --yes --wait-for-others=1m");
     let tools = FOUNDERS.map(|person| life.keymesh(person).within(3 * TIMEOUT));
@@ -290,7 +292,19 @@ fn replace_at_terminals(life: &mut Life, line: &str) -> Result<(), Fault> {
         let has_given_up = shown.lines().any(|line| line.trim_end().ends_with("must run the command"));
         Check::Manual.require(!has_given_up, format!("one run of each founder is not enough:\n{shown}"))?;
     }
-    Ok(())
+    life.soon(|| {
+        let new = &waiting_steps(life)? - &earlier;
+        Check::Advice.require(new.is_empty(), format!("spare proposals of the replacement still wait: {new:?}"))
+    })
+}
+
+/// Returns the ids of the waiting admissions, placements and reshares.
+fn waiting_steps(life: &Life) -> Result<BTreeSet<String>, Fault> {
+    let pending = life.look("pending")?.value["pending"].take();
+    let steps = list(&pending)
+        .iter()
+        .filter(|one| ["admit-node", "place-node", "reshare-root"].iter().any(|kind| one["kind"] == *kind));
+    Ok(steps.map(|one| one["statement"].to_string()).collect())
 }
 
 /// Gives a root to other custodians. This may fail for a retired root; the checks then show whether data needs it.

@@ -54,6 +54,10 @@ impl Run {
             return Ok(());
         }
         self.nodes.leaving.iter().for_each(|card| outdated_files::before_removal(env, document, card));
+        if self.only.is_none_or(|only| only == state.tenant) {
+            let changes = tenant.changes(env)?;
+            self.note_spare_proposals(document, move |env| Ok(changes(env)));
+        }
         let steps = [Self::place, Self::move_shares, Self::await_copies, Self::displace];
         for step in steps {
             let Some((what, state)) = step(self, env, &tenant)? else { continue };
