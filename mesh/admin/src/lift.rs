@@ -15,6 +15,7 @@ use crate::session::{clock, equal_proposal, names, subject};
 use crate::text::format::count;
 use crate::text::time::moment;
 use crate::text::words::{state_word, subject_words};
+pub(crate) use by_author::remaining;
 pub use by_author::{by_author, refusals};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;

@@ -222,7 +222,8 @@ reasons! {
          key-maker there, and the tenant needs the current rules (`keymesh tenant upgrade`)";
     NotOwner = "not-owner":
         "this machine does not own this key",
-        "have admins give it the key with `keymesh key assign`, or add the version with `keymesh key rotate`";
+        "its owner can add a version, or admins with `keymesh key rotate`; `keymesh key assign` would take the key from \
+         its owner";
     RootReplaced = "root-replaced":
         "the new key is not sealed to the present root of its keyring",
         "give the machine a new join file, from `keymesh fleet file` or `keymesh machine add MACHINE`";

@@ -6,6 +6,7 @@ use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, KeyState, Person, Subject};
 use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
+use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 use serde_json::json;
 
@@ -50,6 +51,26 @@ pub fn refusals(document: &Document, tenant: &TenantState, author: &PrincipalId)
     Refusals::by(document, tenant, author).own.len()
 }
 
+/// Returns a warning for each machine or key that stays refused after these proposals, although they lift a refusal of it.
+pub(crate) fn remaining(document: &Document, proposals: &[StatementId]) -> Vec<String> {
+    let lifts = proposals.iter().filter_map(|id| match document.graph().get(id)?.body()? {
+        Body::Lift(targets) => Some(targets),
+        _ => None,
+    });
+    let lifted: BTreeSet<&StatementId> = lifts.flatten().collect();
+    let Some(tenant) = document.tenant().filter(|_| !lifted.is_empty()) else { return Vec::new() };
+    let Refusals { own, by_others } = Refusals::select(document, tenant, |refusal| lifted.contains(&refusal.id()));
+    let describe = |refused: &Refused| match refused {
+        Refused::Subject(subject) => {
+            format!("{} stays revoked, because this does not lift all its revocations", subject_words(subject))
+        }
+        Refused::Key(key) => {
+            format!("key {} stays suspended, because this does not lift all its suspensions", key_path(tenant, key))
+        }
+    };
+    by_others.intersection(&own.into_values().collect()).map(describe).collect()
+}
+
 /// A machine or key that gets or is released no more.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Refused {
@@ -67,6 +88,10 @@ struct Refusals {
 
 impl Refusals {
     fn by(document: &Document, tenant: &TenantState, author: &PrincipalId) -> Self {
+        Self::select(document, tenant, |refusal| refusal.author() == *author)
+    }
+
+    fn select(document: &Document, tenant: &TenantState, is_own: impl Fn(&CheckedStatement) -> bool) -> Self {
         let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
         let lifts = graph.frame().iter().filter_map(|index| match graph.entries()[*index].statement.body()? {
             Body::Lift(targets) if authority.is_effective(*index) => Some(targets),
@@ -89,7 +114,7 @@ impl Refusals {
             }
             // A revocation by a former admin can become active later, when more custodians confirm that they stored it.
             let is_active = matches!(refused, Refused::Key(_)) || tenant.denials.contains_key(&id);
-            if statement.author() == *author {
+            if is_own(statement) {
                 refusals.own.insert(id, refused);
             } else if is_active {
                 refusals.by_others.insert(refused);
@@ -228,6 +253,23 @@ mod tests {
         assert_eq!(of(&tenant, "bob"), (0, 0, 0));
         assert_eq!(tenant.state().denials.len(), 1, "ann's revocation stays");
         assert_eq!(tenant.state().keys[&web].state, KeyState::Active);
+    }
+
+    #[test]
+    fn a_lift_names_what_a_later_refusal_still_blocks() {
+        let mut tenant = TestDocument::tenant(2);
+        let keyring = tenant.keyring();
+        let key = tenant.key("ann", keyring, "web");
+        tenant.make_block();
+        let refusals = [revoke("i-1"), Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended })];
+        let first = refusals.iter().map(|refusal| tenant.sign("bob", refusal)).collect();
+        let lift = tenant.sign("ann", &Body::Lift(first));
+        tenant.sign("cem", &revoke("i-2"));
+        assert!(remaining(&tenant.document, &[lift]).is_empty());
+        let later = refusals.iter().map(|refusal| tenant.sign("cem", refusal)).collect();
+        assert_eq!(remaining(&tenant.document, &[lift]).len(), 2);
+        let second = tenant.sign("ann", &Body::Lift(later));
+        assert!(remaining(&tenant.document, &[lift, second]).is_empty());
     }
 
     #[test]

@@ -38,7 +38,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
 use crate::warning::WarningKind;
-use crate::{disk, impact};
+use crate::{disk, impact, lift};
 
 /// A proposal to endorse, with the details that were shown.
 type Endorsed = (StatementId, Map<String, Value>);
@@ -90,6 +90,9 @@ fn endorse_in_documents(
     for (changes, mine) in &mut acts {
         let (releases, ids) = (impact::Releases::new(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));
+        for remaining in lift::remaining(&changes.held.document, &ids) {
+            env.warn(WarningKind::LimitedEffect, remaining);
+        }
         for (target, _) in mine.iter() {
             // The earlier endorsements of this command count, too.
             if let Some((proposal, outdated)) =

@@ -145,7 +145,10 @@ pub fn erasable(removed: &[RemovedNode]) -> Option<String> {
     };
     let (erasable, unknown) = (names(true), names(false));
     if !erasable.is_empty() {
-        Some(format!("removed nodes that may be erased: {}", list_words(&erasable)))
+        Some(format!(
+            "removed nodes that may be erased: {}; reports stay incomplete unless admins have saved their logs: keymesh audit save --help",
+            list_words(&erasable)
+        ))
     } else if !unknown.is_empty() {
         Some(format!("removed nodes to keep until all others answer: {}", list_words(&unknown)))
     } else {
@@ -159,9 +162,23 @@ mod tests {
     use keymesh_wire::body::Body;
 
     use super::*;
+    use crate::session::connect::expected_nodes;
     use crate::testing::document::{TestDocument, key_of};
     use crate::testing::reports::{answering, silent};
     use crate::testing::values::node_card;
+
+    #[test]
+    fn a_spare_admission_does_not_make_a_removed_node_expected() {
+        let mut mesh = TestDocument::mesh();
+        mesh.sign("cem", &Body::AdmitNode(node_card(3)));
+        for body in [Body::AdmitNode(node_card(3)), removal(3)] {
+            let proposed = mesh.sign("ann", &body);
+            mesh.sign("bob", &Body::Endorse(proposed));
+        }
+        assert!(expected_nodes(&mesh.document).is_empty());
+        mesh.sign("cem", &Body::AdmitNode(node_card(3)));
+        assert!(expected_nodes(&mesh.document).contains(&&node_card(3)));
+    }
 
     /// Returns a mesh of n1 to n3 that removed n3.
     fn mesh() -> TestDocument {

@@ -8,7 +8,7 @@ use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use super::merged::Cutoff;
-use super::outcome::SentReport;
+use super::outcome::{SentReport, StatementStatus};
 use super::recovery_sets::UnrecoverableRoot;
 use super::resubmitted::ResubmitReport;
 use crate::text::Render;
@@ -42,6 +42,16 @@ pub struct ContinuedDocument {
     pub name: String,
     #[serde(flatten)]
     pub sent: SentReport,
+}
+
+impl ContinuedDocument {
+    /// Returns true if it needs no further signature.
+    fn is_agreed(&self) -> bool {
+        self.sent
+            .statements
+            .iter()
+            .all(|one| matches!(one.status, StatementStatus::Agreed | StatementStatus::Effective))
+    }
 }
 
 impl ActivationReport {
@@ -94,6 +104,10 @@ impl Render for ActivationReport {
             documents if documents.iter().all(|document| document.sent.is_effective()) => {
                 "Next: each admin runs `keymesh backup resubmit`. Other users, such as auditors and approvers, need a new \
                  invitation: `keymesh context invite`"
+                    .to_owned()
+            }
+            documents if documents.iter().all(ContinuedDocument::is_agreed) => {
+                "Next: the new nodes have not confirmed this yet. Check that they run and reach each other, and repeat this command"
                     .to_owned()
             }
             _ => "Next: the other operators and admins run the same command. Until then, `keymesh approve` does not reach \
@@ -241,8 +255,27 @@ impl Render for RestoreReport {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_wire::ids::StatementId;
+
     use super::*;
+    use crate::report::outcome::SentStatement;
     use crate::report::resubmitted::ResubmittedDenials;
+    use crate::text::view::Detail;
+
+    #[test]
+    fn other_people_are_asked_only_for_missing_signatures() {
+        let asks_others = |status| {
+            let statement = StatementId::from_bytes([1; 32]);
+            let statements =
+                vec![SentStatement { statement, kind: "restore", status, provisional: false, supported: None }];
+            let documents =
+                vec![ContinuedDocument { name: "mesh".into(), sent: SentReport { statements, ..Default::default() } }];
+            let report = ActivationReport { documents, ..ActivationReport::new(&[]) };
+            report.text(&View { width: None, detail: Detail::Summary }).contains("other operators")
+        };
+        assert!(asks_others(StatementStatus::Waits { have: 1, required: 2 }));
+        assert!(!asks_others(StatementStatus::Agreed));
+    }
 
     #[test]
     fn a_restore_is_not_done_while_it_advises_another_round() {

@@ -56,6 +56,8 @@ use crate::warning::WarningKind;
 
 /// Time that a command waits for the document's voters to confirm a change.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Further time for the first block after a restore, because the new nodes first have to find each other.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time that a command waits for custodians to create a root.
 const GENERATION_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -436,6 +438,11 @@ impl<G: BaseState> ChangeSet<G> {
             set.changes.iter().filter_map(Item::statement).any(|made| set.held.is_agreed(made))
                 || set.proposals().any(|proposal| set.held.is_provisional(proposal))
                 || set.has_open_withdrawal()
+        });
+        self.wait_while(env, RESTORE_TIMEOUT, |set| {
+            set.proposals().any(|one| matches!(one.body(), Some(Body::Restore(_))))
+                && set.proposals().all(|one| set.held.status(one).missing_endorsements() == 0)
+                && set.proposals().any(|one| set.held.is_agreed(one))
         });
         let absent: BTreeSet<NodeId> = delivery.failed.iter().filter_map(|(door, _)| door.node).collect();
         self.wait_while(env, GENERATION_TIMEOUT, |set| {

@@ -28,7 +28,7 @@ pub struct Show {
     /// Exit with status 1 unless the machines of all tenants with a root get their keys
     #[arg(long, value_enum, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "keys")]
     check: Option<Check>,
-    /// Stop this computer's warnings about redundancy and backups that you gave up on purpose; later losses still warn
+    /// Stop this computer's warnings about redundancy and backups that you gave up on purpose, for all tenants; later losses still warn
     #[arg(long, conflicts_with = "check")]
     accept_losses: bool,
 }

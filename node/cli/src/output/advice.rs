@@ -46,6 +46,7 @@ const WITHOUT_CONTEXT: &[&str] = &[
 
 /// The commands and flags that are about the mesh or all tenants, except those in [`WITH_TENANT`].
 const WITHOUT_TENANT: &[&str] = &[
+    "--accept-losses",
     "--all-tenants",
     "--mesh",
     "backup",
@@ -249,6 +250,7 @@ mod tests {
             "`keymesh inbox --tenant acme<C>`, `keymesh inbox --context=x<T>`",
             "`keymesh tenant upgrade acme<C>`, `keymesh tenant confirm<T><C>`, `keymesh node add n1<T><C>`",
             "`keymesh halt lift --mesh<C>`, `keymesh context set --refresh<C>`, `keymesh --node a:1 node reconnect<C>`",
+            "run `keymesh status --accept-losses<C>`",
             "`keymesh holder open x`, `keymesh root recover --help`, `keymesh invite bob=who_01`",
             "keymesh cannot see that; it is not a keymesh context\n### keymesh apply",
             "+ // see `keymesh why`\n+ @note(\"run: keymesh approve; soon\")",
