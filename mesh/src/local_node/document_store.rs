@@ -32,6 +32,8 @@ pub struct DocumentStore {
     blobs: BTreeMap<DocumentId, Ciphertexts>,
     /// Missing ciphertexts of live keys, with the state that they were derived from.
     lacking: BTreeMap<DocumentId, (Arc<DocumentState>, BTreeSet<BlobHash>)>,
+    /// The unreadable ciphertexts. Their remains are on the disk until they are stored again or erased.
+    damaged: BTreeSet<(DocumentId, BlobHash)>,
     cold_store: Option<Arc<dyn ColdStore>>,
     archive: Option<Arc<dyn Archive>>,
     /// Documents that were folded since their statements were last considered for the archive.
@@ -75,6 +77,7 @@ impl DocumentStore {
             incoming: Incoming::default(),
             blobs,
             lacking,
+            damaged: BTreeSet::new(),
             cold_store: None,
             archive: None,
             folded: BTreeSet::new(),
@@ -269,6 +272,7 @@ impl DocumentStore {
             self.accounts.add_ciphertext(held, &hash, bytes.len());
         }
         self.blobs_mut(document).insert(hash, bytes);
+        self.damaged.remove(&(document, hash));
         self.unwritten.push((document, hash));
         if let Some((_, lacking)) = self.lacking.get_mut(&document) {
             lacking.remove(&hash);
@@ -280,17 +284,19 @@ impl DocumentStore {
     pub fn lose_blob(&mut self, document: DocumentId, hash: BlobHash) {
         if self.has_blob(&document, &hash) {
             self.blobs_mut(document).remove(&hash);
+            self.damaged.insert((document, hash));
             // Compute the missing ciphertexts again from scratch, because this is rare.
             self.lacking.remove(&document);
             self.changed.insert(document);
         }
     }
 
-    /// Removes ciphertexts and returns those that were present. Earlier views still contain them, so the document
+    /// Removes ciphertexts and returns those that were present or damaged. Earlier views still contain them, so the document
     /// counts as changed.
     pub fn erase_blobs(&mut self, document: &DocumentId, gone: &BTreeSet<BlobHash>) -> Vec<BlobHash> {
         let Some(blobs) = self.blobs.get_mut(document) else { return Vec::new() };
-        let here: Vec<BlobHash> = gone.iter().copied().filter(|hash| blobs.contains_key(hash)).collect();
+        let is_here = |hash: &BlobHash| self.damaged.remove(&(*document, *hash)) || blobs.contains_key(hash);
+        let here: Vec<BlobHash> = gone.iter().copied().filter(is_here).collect();
         if !here.is_empty() {
             here.iter().for_each(|hash| {
                 blobs.remove(hash);
@@ -551,5 +557,20 @@ impl Inventory for DocumentStore {
         wanted.retain(|hash| !here.is_some_and(|blobs| blobs.contains_key(hash)));
         wanted.extend(self.lacking.get(document).into_iter().flat_map(|(_, lacking)| lacking));
         wanted.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_ciphertext_is_erased_once() {
+        let mut store = DocumentStore::new(NodeId::from_bytes([1; 32]), MeshId::from_bytes([2; 32]));
+        let (document, hash) = (DocumentId::from_bytes([3; 32]), BlobHash::of(b"key"));
+        store.insert_blob(document, hash, Arc::from(&b"key"[..]));
+        store.lose_blob(document, hash);
+        assert_eq!(store.erase_blobs(&document, &[hash].into()), [hash]);
+        assert!(store.erase_blobs(&document, &[hash].into()).is_empty());
     }
 }
