@@ -31,6 +31,7 @@ pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published;
 use crate::impact::permanent_effect;
+use crate::lift;
 use crate::machine::permits::{self, Permit, sharing_fleet};
 use crate::report::pending::PendingProposal;
 use crate::session::change_set::name_of;
@@ -56,6 +57,8 @@ pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(P
             Some(_) => " (OUTDATED)",
             None => "",
         };
+        let mut details = with_source(GatheredDetails::among(&fates, &id, Some(mesh), names).finish_at(now), body);
+        details.lines.extend(lift::remaining(document, &[id]).iter().map(|remaining| format!("WARNING: {remaining}")));
         let content = Content {
             document: document.id(),
             place: name_of(document),
@@ -64,7 +67,7 @@ pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(P
             what,
             irreversible: body.and_then(permanent_effect),
             time: Some(proposal.statement.time()),
-            details: with_source(GatheredDetails::among(&fates, &id, Some(mesh), names).finish_at(now), body),
+            details,
         };
         (proposal, content.with_support(proposal.support, place.admins(), names))
     };

@@ -68,7 +68,7 @@ pub(crate) fn remaining(document: &Document, proposals: &[StatementId]) -> Vec<S
             format!("key {} stays suspended, because this does not lift all its suspensions", key_path(tenant, key))
         }
     };
-    by_others.intersection(&own.into_values().collect()).map(describe).collect()
+    by_others.intersection(&own.into_values().collect()).map(|refused| printable(&describe(refused))).collect()
 }
 
 /// A machine or key that gets or is released no more.
