@@ -105,3 +105,27 @@ fn a_running_and_a_dead_node_leave_three_tenants() {
         assert!(answer.succeeded(), "the successors alone release the {class} key: {}", answer.stderr);
     }
 }
+
+#[test]
+fn the_last_nodes_with_a_destroyed_key_stay_while_it_can_be_saved() {
+    let mut mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let key = mesh.quorum.to_string();
+    let admin = |net: &Testnet, line: &str| {
+        let words = line.split(' ').chain(["--tenant", "acme"]);
+        net.cli_as("admin").within(2 * TIMEOUT).run(words).expect("it runs")
+    };
+    admin(&mesh.net, &format!("key destroy {key} --yes")).done().expect("destroyed");
+    let places = [SUCCESSORS[0], SUCCESSORS[1], Place { name: "n6", zone: "scaleway/par-1" }];
+    let new = places.map(|place| mesh.net.join(place, "founder").expect("admitted"));
+    let (net, line) = (&mesh.net, "node replace n1 n2 n3 --with n4 n5 n6 --machines-ready --wait=3m");
+    net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
+    let report = admin(net, line).printed().value.to_string();
+    assert!(report.contains("can still be cancelled") && !report.contains("displace"), "{report}");
+
+    admin(net, &format!("key destroy {key} --cancel")).done().expect("cancelled");
+    let report = admin(net, line).printed().value.to_string();
+    assert!(report.contains("displace"), "{report}");
+    net.kill(&[0, 1, 2]);
+    let answer = mesh.instance.get(net, &new, &key, "quorum", 60).expect("the agent runs");
+    assert!(answer.succeeded(), "{}", answer.stderr);
+}

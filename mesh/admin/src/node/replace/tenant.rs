@@ -8,7 +8,7 @@ use keymesh_advisor::planner::Handover;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Placement, Reshare};
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::printable::shell_word;
 
 use super::{Run, names_of, sending, turn};
@@ -24,7 +24,7 @@ use crate::session::audit_log::saved;
 use crate::session::change_set::{ChangeSet, name_of, status_of};
 use crate::session::committee::text_of;
 use crate::session::connect::{self, FetchedTenant, NodeSelection};
-use crate::session::env::{ChangedDocument, Env};
+use crate::session::env::{ChangedDocument, Door, Env};
 use crate::session::equal_proposal;
 use crate::session::names::principal_names;
 use crate::tenant::placement::{placement, send_placements};
@@ -191,18 +191,33 @@ impl Run {
             return Ok(Some((what, StepState::Done)));
         }
         let mut missing = needed_ciphertexts(document);
-        missing.retain(|hash| tenant.state.keys_need_blob(hash));
+        let revocable = tenant.state.revocable_blobs();
+        missing.retain(|hash| tenant.state.keys_need_blob(hash) || revocable.contains(hash));
         let source = Source::all_nodes(env)?;
         let stays = |node: NodeId| tenant.state.nodes.contains_key(&node) && !tenant.leaving.contains(&node);
-        let mut doors = connect::every_door(env, &env.mesh_document()?.document);
-        doors.retain(|door| door.node.is_some_and(stays));
+        let doors = connect::every_door(env, &env.mesh_document()?.document).into_iter();
+        let (doors, mut old): (Vec<_>, Vec<_>) = doors.partition(|door| door.node.is_some_and(stays));
+        old.retain(|door| {
+            door.node.is_some_and(|node| tenant.state.nodes.contains_key(&node) && self.up.contains(&node))
+        });
         if doors.is_empty() {
             let why = "it would have no node left that accepts connections; name one after --with".to_owned();
             return Ok(Some((what, StepState::Blocked { why })));
         }
-        for mut reader in doors.iter().filter_map(|door| source.open(document.id(), door).ok()) {
-            // Another node may have what this one does not return.
-            let _ = reader.find_ciphertexts(&mut missing, |_| Ok(()));
+        let absent_from = |doors: &[Door], mut missing: BTreeSet<BlobHash>| {
+            for mut reader in doors.iter().filter_map(|door| source.open(document.id(), door).ok()) {
+                // Another node may have what this one does not return.
+                let _ = reader.find_ciphertexts(&mut missing, |_| Ok(()));
+            }
+            missing
+        };
+        let (missing, destroyed): (BTreeSet<_>, BTreeSet<_>) =
+            absent_from(&doors, missing).into_iter().partition(|hash| tenant.state.keys_need_blob(hash));
+        // New nodes do not fetch a destroyed key, although its destruction can still be cancelled.
+        if !destroyed.is_empty() && absent_from(&old, destroyed.clone()) != destroyed {
+            let why = "of the nodes that answer, only those that leave have a key whose destruction can still be cancelled; \
+                       cancel it or wait for its erasure, and repeat the command then";
+            return Ok(Some((what, StepState::Blocked { why: why.to_owned() })));
         }
         if missing.is_empty() {
             self.copied.insert(tenant.state.tenant);
