@@ -263,7 +263,7 @@ mod tests {
     use crate::text::view::Detail;
 
     #[test]
-    fn other_people_are_asked_only_for_missing_signatures() {
+    fn the_advice_names_other_operators_only_if_signatures_are_missing() {
         let asks_others = |status| {
             let statement = StatementId::from_bytes([1; 32]);
             let statements =
