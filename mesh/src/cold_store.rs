@@ -9,7 +9,7 @@ use std::fmt::Debug;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use keymesh_wire::ids::{BlobHash, DocumentId, StatementId};
 
 /// The size up to which a ciphertext is small. Nodes remember only the sizes of the others.
@@ -42,6 +42,8 @@ pub struct Ciphertexts {
     /// The sizes of those that are not small.
     large: OrdMap<BlobHash, usize>,
     cold_store: Option<(DocumentId, Arc<dyn ColdStore>)>,
+    /// In a view: the ciphertexts of live keys and the copies of headers that the node lacks.
+    pub(crate) lacking: OrdSet<BlobHash>,
 }
 
 impl Ciphertexts {
@@ -52,6 +54,7 @@ impl Ciphertexts {
             here: hashes.into_iter().map(|hash| (hash, None)).collect(),
             large,
             cold_store: Some((document, cold_store)),
+            lacking: OrdSet::new(),
         }
     }
 

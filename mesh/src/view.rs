@@ -19,7 +19,7 @@ use keymesh_custody::{KeyShare, Ristretto, RootPublic};
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{EpochRef, GenerationRef, KeyState, NodeCard, Scope, WrappedVersion};
 use keymesh_wire::evidence::Challenge;
-use keymesh_wire::ids::{KeyId, KeyringId, MeshId, NodeId, RootId, StatementId, TenantId, VersionId};
+use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, MeshId, NodeId, RootId, StatementId, TenantId, VersionId};
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 use keymesh_wire::token::KeysByAddress;
@@ -232,6 +232,14 @@ impl TenantView {
             crate::state::DocumentState::Tenant(state) => state,
             crate::state::DocumentState::Mesh(_) => unreachable!("a tenant view is built from a tenant's state"),
         }
+    }
+
+    /// Returns the ciphertexts that live keys and keyrings need, but that this node lacks.
+    #[doc(hidden)]
+    pub fn missing_ciphertexts(&self) -> impl Iterator<Item = BlobHash> {
+        // One dishonest node can name copies of headers that do not exist, so these do not count.
+        let of_keys = self.blobs.lacking.iter().copied().filter(|hash| self.tenant().is_of_live_key(hash));
+        of_keys.chain(self.tenant().wanted_capsules().filter(|hash| !self.blobs.contains_key(hash)))
     }
 
     /// Returns a version of a key, if this node has its ciphertexts.

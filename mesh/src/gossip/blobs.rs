@@ -1,7 +1,7 @@
 //! Ciphertexts: pushed with the statements that name them, and pulled if they are missing.
 //!
-//! A node accepts a ciphertext only if live state names it and it is missing, or if a statement in the same frame names
-//! it. The replica decides whether it may be stored (I10: a destroyed hash is never admitted again).
+//! A node accepts a ciphertext only if the state needs it and it is missing, or if a statement in the same frame names
+//! it. The replica decides whether it may be stored (I10: an erased key is never admitted again).
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use imbl::OrdSet;
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, NodeId, PrincipalId, StatementId};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, MeshId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::BootTime;
 
@@ -31,7 +32,9 @@ pub struct DocumentStore {
     incoming: Incoming,
     blobs: BTreeMap<DocumentId, Ciphertexts>,
     /// Missing ciphertexts of live keys, with the state that they were derived from.
-    lacking: BTreeMap<DocumentId, (Arc<DocumentState>, BTreeSet<BlobHash>)>,
+    lacking: BTreeMap<DocumentId, (Arc<DocumentState>, OrdSet<BlobHash>)>,
+    /// The ciphertexts of destroyed keys whose erasure is not due yet, each with one such key.
+    revocable: BTreeMap<DocumentId, BTreeMap<BlobHash, KeyId>>,
     /// The unreadable ciphertexts. Their remains are on the disk until they are stored again or erased.
     damaged: BTreeSet<(DocumentId, BlobHash)>,
     cold_store: Option<Arc<dyn ColdStore>>,
@@ -77,6 +80,7 @@ impl DocumentStore {
             incoming: Incoming::default(),
             blobs,
             lacking,
+            revocable: BTreeMap::new(),
             damaged: BTreeSet::new(),
             cold_store: None,
             archive: None,
@@ -256,7 +260,7 @@ impl DocumentStore {
         FirstBlockTrust { pinned, me: Some(self.me), others }
     }
 
-    /// Adds a ciphertext that a document's live state names. Returns true if it was needed and new.
+    /// Adds a ciphertext that a document needs. Returns true if it was needed and new.
     pub fn insert_wanted_blob(&mut self, document: DocumentId, hash: BlobHash, bytes: Arc<[u8]>) -> bool {
         let is_held = self.blobs.get(&document).is_some_and(|blobs| blobs.contains_key(&hash));
         if is_held || !self.wants_blob(&document, &hash) {
@@ -334,7 +338,7 @@ impl DocumentStore {
         let Some(tenant) = document.tenant() else { return };
         let (before, mut lacking) = match self.lacking.remove(&id) {
             Some((before, lacking)) => (Some(before), lacking),
-            None => (None, BTreeSet::new()),
+            None => (None, OrdSet::new()),
         };
         let before = before.as_deref().and_then(|before| match before {
             DocumentState::Tenant(before) => Some(before),
@@ -352,12 +356,21 @@ impl DocumentStore {
     }
 
     /// Returns the ciphertexts of a document's live keys that this node lacks, if there are any.
-    pub(crate) fn missing_of_keys(&self, document: &DocumentId) -> Option<&BTreeSet<BlobHash>> {
+    pub(crate) fn missing_of_keys(&self, document: &DocumentId) -> Option<&OrdSet<BlobHash>> {
         self.lacking.get(document).map(|(_, lacking)| lacking).filter(|lacking| !lacking.is_empty())
     }
 
+    /// Sets the ciphertexts that this node fetches and stores although their keys are destroyed.
+    pub(crate) fn set_revocable(&mut self, document: DocumentId, blobs: BTreeMap<BlobHash, KeyId>) {
+        self.revocable.insert(document, blobs);
+    }
+
     fn wants_blob(&self, document: &DocumentId, hash: &BlobHash) -> bool {
-        self.documents.get(document).and_then(Document::tenant).is_some_and(|tenant| tenant.wants_blob(hash))
+        let Some(tenant) = self.documents.get(document).and_then(Document::tenant) else { return false };
+        // The state can be newer than the list, and a clock can be set back after an erasure (I10).
+        let still_needs = |key| !tenant.is_erased_by(key, &self.me) && tenant.revocable_blobs_of(key).contains(hash);
+        tenant.wants_blob(hash)
+            || self.revocable.get(document).and_then(|blobs| blobs.get(hash)).is_some_and(still_needs)
     }
 
     /// Returns a document.
@@ -377,7 +390,9 @@ impl DocumentStore {
 
     /// Returns a document's ciphertexts.
     pub fn blobs_of(&self, id: &DocumentId) -> Ciphertexts {
-        self.blobs.get(id).cloned().unwrap_or_default()
+        let mut blobs = self.blobs.get(id).cloned().unwrap_or_default();
+        blobs.lacking = self.missing_of_keys(id).cloned().unwrap_or_default();
+        blobs
     }
 
     /// Returns the statements of a document that is held or incoming.
@@ -553,8 +568,9 @@ impl Inventory for DocumentStore {
     fn missing_blobs(&self, document: &DocumentId) -> Vec<BlobHash> {
         let Some(tenant) = self.documents.get(document).and_then(Document::tenant) else { return Vec::new() };
         let here = self.blobs.get(document);
-        let mut wanted: BTreeSet<BlobHash> = tenant.wanted_capsules().collect();
-        wanted.retain(|hash| !here.is_some_and(|blobs| blobs.contains_key(hash)));
+        let revocable = self.revocable.get(document).into_iter().flat_map(BTreeMap::keys).copied();
+        let is_missing = |hash: &BlobHash| !here.is_some_and(|blobs| blobs.contains_key(hash));
+        let mut wanted: BTreeSet<BlobHash> = tenant.wanted_capsules().chain(revocable).filter(is_missing).collect();
         wanted.extend(self.lacking.get(document).into_iter().flat_map(|(_, lacking)| lacking));
         wanted.into_iter().collect()
     }

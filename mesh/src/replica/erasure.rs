@@ -1,7 +1,8 @@
 //! Erases ciphertexts that must not be read again, and confirms it.
 //!
 //! - The ciphertexts of a destroyed key are erased after a delay in which an admin can still cancel the destruction.
-//!   Each node then confirms this with a signed statement. One statement covers many keys, and there is at most one a
+//!   Until then, nodes fetch those that they lack, because all other nodes may leave (I11).
+//!   Each node confirms the erasure with a signed statement. One statement covers many keys, and there is at most one a
 //!   minute for a document.
 //!   A node that was set up from a backup erases no key before the tenant has placed it, because the restore may save the key.
 //! - The capsules of a retired root are erased as soon as too few shares of it are left.
@@ -53,7 +54,11 @@ impl Erasures {
     ) {
         let known = known.filter(|known| known.above.is_none()).map(|known| known.tenant());
         let is_placed = |tenant: &TenantState| tenant.nodes.contains_key(&node.me);
-        if !known.is_some_and(|known| known.erases_as(tenant) && is_placed(known) == is_placed(tenant)) {
+        // A waiting key can need further ciphertexts, such as a version from the other side of a partition.
+        let may_need_more = |known: &TenantState| self.due.contains_key(&document) && known.block != tenant.block;
+        if known.is_none_or(|known| {
+            !known.erases_as(tenant) || is_placed(known) != is_placed(tenant) || may_need_more(known)
+        }) {
             self.erase(node, document, tenant, cx);
         }
         if known.is_none() && !tenant.retired_keys().is_empty() {
@@ -119,7 +124,7 @@ impl Erasures {
             return;
         }
         let latest = cx.now.wall.plus(DESTROY_DELAY).plus(node.config.clock_tolerance);
-        let mut expired = Vec::new();
+        let (mut expired, mut revocable) = (Vec::new(), BTreeMap::new());
         let mut next = None;
         for (id, key) in tenant.destroyed() {
             let Some(after) = key.erase_after else { continue };
@@ -134,6 +139,8 @@ impl Erasures {
                 let copies =
                     tenant.header_copies_of(*id, None).filter_map(|last| Some((last.ciphertext?, last.volume)));
                 Self::erase_header_copies(node, document, tenant, copies.collect(), cx);
+            } else if !tenant.is_erased_by(id, &node.me) {
+                revocable.extend(tenant.revocable_blobs_of(id).into_iter().map(|hash| (hash, *id)));
             }
         }
         if !expired.is_empty() {
@@ -141,6 +148,8 @@ impl Erasures {
         }
         let gone = expired.into_iter().flat_map(|key| key.ciphertexts()).filter(|hash| !tenant.wants_blob(hash));
         let gone: BTreeSet<BlobHash> = gone.collect();
+        revocable.retain(|hash, _| !gone.contains(hash));
+        node.document_store.set_revocable(document, revocable);
         match next {
             Some(next) => self.due.insert(document, next),
             None => self.due.remove(&document),

@@ -243,6 +243,46 @@ fn a_node_erases_a_destroyed_key_after_a_day_and_confirms_it_later() {
 }
 
 #[test]
+fn a_node_fetches_a_destroyed_key_only_until_its_erasure() {
+    let mut mesh = TestMesh::new();
+    let (key, keyring, document) = (mesh.key, mesh.keyring, mesh.tenant.document());
+    let hash = ciphertext_of_key(&mesh);
+    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.agree_on_block(1);
+    let blobs: Vec<Vec<u8>> = mesh.blobs.drain(..).map(|(_, bytes)| bytes).collect();
+    let mut node = mesh.node("n2");
+    let mut fetches_and_keeps = |wall: Millis, boot: Millis| {
+        let now = Now { wall: NOW.wall.plus(wall), boot: NOW.boot.plus(boot) };
+        drop(node.step(now, &mut rng(), Input::Tick));
+        let fetches = node.node.document_store.missing_blobs(&document).contains(&hash);
+        let statements = vec![signed_by_ann(&mesh, &revoke("i-1")).bytes().to_vec()];
+        let input = Input::Submit { statements, blobs: blobs.clone(), reply: ReplyTo(1) };
+        reply(node.step(now, &mut rng(), input)).expect("accepted");
+        (fetches, node.blob(&document, &hash).is_some())
+    };
+    assert_eq!(fetches_and_keeps(Millis(0), Millis(0)), (true, true));
+    assert_eq!(fetches_and_keeps(DESTROY_DELAY, DESTROY_DELAY), (false, false));
+    assert_eq!(fetches_and_keeps(Millis(0), DESTROY_DELAY), (false, false), "its clock was set back");
+}
+
+fn ciphertext_of_key(mesh: &TestMesh) -> BlobHash {
+    mesh.node("n2").view().tenants[&mesh.tenant_id()].tenant().keys[&mesh.key].versions[0].wrapped.ciphertext
+}
+
+#[test]
+fn a_damaged_ciphertext_counts_as_missing_before_and_after_a_restart() {
+    let mut mesh = TestMesh::new();
+    let (tenant, hash) = (mesh.tenant_id(), ciphertext_of_key(&mesh));
+    let is_missing = |node: &Replica| node.view().tenants[&tenant].missing_ciphertexts().any(|missing| missing == hash);
+    let mut node = mesh.node("n2");
+    assert!(!is_missing(&node));
+    drop(node.step(NOW, &mut rng(), Input::CiphertextLost { document: tenant.into(), hash }));
+    assert!(is_missing(&node));
+    mesh.blobs.retain(|(stored, _)| *stored != hash);
+    assert!(is_missing(&mesh.node("n2")));
+}
+
+#[test]
 fn a_node_from_a_backup_erases_no_key_before_the_tenant_places_it() {
     let mut mesh = TestMesh::new();
     let (key, keyring) = (mesh.key, mesh.keyring);

@@ -527,7 +527,12 @@ impl TenantState {
 
     /// Returns true if a live key or keyring needs a ciphertext.
     pub fn keys_need_blob(&self, hash: &BlobHash) -> bool {
-        self.indexes.has_ciphertext(hash) || self.wanted_capsules().any(|capsule| capsule == *hash)
+        self.is_of_live_key(hash) || self.wanted_capsules().any(|capsule| capsule == *hash)
+    }
+
+    /// Returns true if a ciphertext belongs to a version or to the attributes of a live key.
+    pub(crate) fn is_of_live_key(&self, hash: &BlobHash) -> bool {
+        self.indexes.has_ciphertext(hash)
     }
 
     /// Returns the capsules of the generations that a node may still have to open, and their envelopes.
@@ -541,15 +546,28 @@ impl TenantState {
     /// Returns the ciphertexts of the destroyed keys whose erasure is after the last block. A backup needs them, because the admins
     /// may still cancel the destruction.
     pub fn revocable_blobs(&self) -> BTreeSet<BlobHash> {
-        let waits = |key: &Key| key.erase_after.is_some_and(|after| after > self.last_block);
-        let mut blobs = BTreeSet::new();
-        for (id, key) in self.destroyed().filter(|(_, key)| waits(key)) {
-            blobs.extend(key.kept_attributes());
-            blobs.extend(self.header_copies_of(*id, None).filter_map(|copy| copy.ciphertext));
-            for version in key.versions.iter().map(|version| &version.wrapped) {
-                let leased = self.to_lease(&version.sealed_to(key.keyring));
+        self.blobs_revocable_at(self.last_block)
+    }
+
+    /// Like [`TenantState::revocable_blobs`], but without the keys that are erased by `now`.
+    #[doc(hidden)]
+    pub fn blobs_revocable_at(&self, now: WallTime) -> BTreeSet<BlobHash> {
+        let waiting = self.destroyed().filter(|(_, key)| key.erase_after > Some(now));
+        waiting.flat_map(|(id, _)| self.revocable_blobs_of(id)).collect()
+    }
+
+    /// Returns the part of [`TenantState::revocable_blobs`] that one key needs.
+    pub(crate) fn revocable_blobs_of(&self, id: &KeyId) -> Vec<BlobHash> {
+        let Some(key) = self.keys.get(id).filter(|key| key.erase_after > Some(self.last_block)) else {
+            return Vec::new();
+        };
+        let mut blobs: Vec<BlobHash> = key.kept_attributes().copied().collect();
+        blobs.extend(self.header_copies_of(*id, None).filter_map(|copy| copy.ciphertext));
+        for version in key.versions.iter().map(|version| &version.wrapped) {
+            blobs.extend(version.ciphertexts());
+            let leased = self.to_lease(&version.sealed_to(key.keyring));
+            if !self.is_closed(&leased) {
                 let generation = self.keyrings.get(&key.keyring).and_then(|keyring| keyring.generation(&leased));
-                blobs.extend(version.ciphertexts());
                 blobs.extend(generation.into_iter().flat_map(|generation| generation.generation.ciphertexts()));
             }
         }

@@ -114,7 +114,8 @@ impl World {
     }
 
     /// I10: a node does not accept destroyed ciphertexts from a peer or client again, unless the destruction has become
-    /// void because its authors had lost their rights: then the key is live again.
+    /// void because its authors had lost their rights: then the key is live again. A node whose clock was ahead may also
+    /// fetch what it erased too early.
     pub(super) fn check_readmitted(&mut self, node: usize, writes: &[Write]) {
         for write in writes {
             match write {
@@ -126,6 +127,11 @@ impl World {
                     let lives = held.and_then(|held| held.tenant()).is_some_and(|t| t.wanted_blobs().contains(hash));
                     if lives {
                         self.monitor.coverage.count("destructions that lost their authority");
+                        continue;
+                    }
+                    let now = self.nodes[node].now(self.at).wall;
+                    let tenant = held.and_then(|held| held.tenant());
+                    if tenant.is_some_and(|tenant| tenant.blobs_revocable_at(now).contains(hash)) {
                         continue;
                     }
                     self.violation(format!("I10: n{} accepts {hash} again, which it had destroyed", node + 1));

@@ -40,6 +40,8 @@ pub const WAITING_DISKS: &str = "waiting-disks";
 pub const UNFORMATTED_DISKS: &str = "unformatted-disks";
 #[doc(hidden)]
 pub const KEYS_WITHOUT_BACKUP: &str = "keys-without-backup";
+#[doc(hidden)]
+pub const MISSING_CIPHERTEXTS: &str = "missing-ciphertexts";
 
 /// The codes of the conditions that `/healthz` showed at level 3. This list never grows.
 pub(super) const LIMITS_OF_LEVEL_3: [&str; 20] = [
@@ -301,6 +303,14 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("moved-nodes", Warning, Check::Survey(survey::moved))
         .says("nodes do not know each other's new addresses; the following command tells them")
         .remedy(""),
+    // The state does not say what is on a node's disk, so the node makes this finding.
+    Condition::new(MISSING_CIPHERTEXTS, Warning, Check::Keys(|_, _| None))
+        .says("a node lacks the ciphertexts of some keys, so it cannot release them or back them up")
+        .remedy(
+            "it fetches them from the tenant's other nodes, so start those. If all lack them, keep all backups and close no \
+             volume; see \"A ciphertext is missing\" in troubleshooting.md",
+        )
+        .after(40),
     Condition::new("missing-share", Warning, Check::Node(node::missing_share))
         .says("its share of a root key is missing and not yet repaired")
         .remedy("the other custodians repair it, and `keymesh root repair --tenant TENANT` shows the progress")

@@ -97,9 +97,9 @@ impl Backups {
     ) -> bool {
         let confirming = self.destinations.iter().filter(|destination| {
             let position = destination.queue.position();
-            let Outcome { stored, skipped, .. } = destination.outcome().clone();
+            let Outcome { reach, stored, skipped, .. } = destination.outcome().clone();
             let needed = destination.confirmations().needed_position(recipient, version, position);
-            needed.is_some_and(|needed| stored >= Some(needed)) && opens_without(&skipped)
+            needed.is_some_and(|needed| reach.is_some() && stored >= needed) && opens_without(&skipped)
         });
         // Each destination has to note the call.
         confirming.count() > 0
@@ -131,24 +131,17 @@ impl Destination {
 /// The result of the writes so far.
 #[derive(Debug, Clone, Default)]
 struct Outcome {
-    /// The reach of the last segment that had one and was acknowledged, while no ciphertext was damaged.
+    /// The reach of the last segment that had one and was acknowledged.
     reach: Option<WallTime>,
-    /// The position of the queue up to which the run is complete. Absent until it has a base.
-    stored: Option<u64>,
-    /// The ciphertexts that the run lacks up to that position.
+    /// The position of the queue up to which that segment completes the run.
+    stored: u64,
+    /// The ciphertexts that the run lacks up to that segment.
     skipped: Arc<BTreeSet<BlobHash>>,
     failing_since: Option<Instant>,
     /// The last error, even if later writes have succeeded.
     error: Option<BucketError>,
     /// The end of the credentials, if it is near.
     credentials_end: Option<WallTime>,
-}
-
-impl Outcome {
-    /// Lets the destination count as empty until it has a new base.
-    fn forget_progress(&mut self) {
-        (self.reach, self.stored) = (None, None);
-    }
 }
 
 #[cfg(test)]

@@ -216,27 +216,6 @@ async fn only_an_acknowledged_segment_for_the_right_recipient_confirms_a_version
 }
 
 #[tokio::test]
-async fn a_backup_is_not_complete_until_a_damaged_ciphertext_is_repaired() {
-    let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(1));
-    let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
-    fs::create_dir(folder.join("backups")).expect("created");
-    disk.ciphertext(b"key");
-    let cells = folder.join("data/cells").join(DOCUMENT.to_string());
-    let mut bytes = fs::read(&cells).expect("read");
-    let start = bytes.windows(3).position(|part| part == b"key").expect("its cell");
-    bytes[start] ^= 1;
-    fs::write(cells, bytes).expect("written");
-    let task = tokio::spawn(
-        Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
-    );
-    until("a base", || !backups.destinations[0].outcome().skipped.is_empty()).await;
-    assert_eq!(backups.reach(), None);
-    backups.note(&[disk.ciphertext(b"key")]);
-    until("a complete backup", || backups.reach().is_some()).await;
-    task.abort();
-}
-
-#[tokio::test]
 async fn a_directory_that_disappears_is_not_complete_until_it_has_a_new_base() {
     let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(1));
     let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));

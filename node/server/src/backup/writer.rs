@@ -121,8 +121,7 @@ impl Writer {
                     }
                     Err(why @ Interruption::Vanished) => {
                         tracing::warn!(to = self.target.location.place(), "the backup begins again, because {why}");
-                        self.target.destination.outcome().forget_progress();
-                        (self.bucket, audit.1) = (None, 0);
+                        (self.bucket, self.target.destination.outcome().reach, audit.1) = (None, None, 0);
                     }
                     Err(error @ Interruption::Disk(_)) => {
                         self.wait_after_failure(BucketError::new(FailureCause::Other, error)).await;
@@ -159,7 +158,6 @@ impl Writer {
                 let started = Instant::now();
                 let (segment, content);
                 (state, segment, content) = self.blocking(move |target| target.next_segment(state)).await?;
-                let is_intact = self.target.data.ciphertexts.is_intact();
                 self.store(&segment).await?;
                 if let Some(list) = state.destinations.take() {
                     self.store(&list).await?;
@@ -170,10 +168,8 @@ impl Writer {
                 }
                 if content.reach.is_some() {
                     let mut outcome = self.target.destination.outcome();
-                    (outcome.stored, outcome.skipped) = (Some(position), state.base.skipped.clone());
-                    if is_intact {
-                        outcome.reach = content.reach;
-                    }
+                    (outcome.reach, outcome.stored) = (content.reach, position);
+                    outcome.skipped = state.base.skipped.clone();
                 }
             }
             let has_base = limit < u64::MAX;
@@ -269,7 +265,7 @@ impl Target {
         let hashes = Some(hashes.collect());
         if self.destination.confirmations().recipients != hashes {
             // The earlier runs were for others.
-            self.destination.outcome().forget_progress();
+            self.destination.outcome().reach = None;
             self.destination.confirmations().recipients = hashes;
         }
         let recipients = recipients.map_err(|why| BucketError::new(FailureCause::UnreadableFile, why))?;

@@ -4,9 +4,9 @@
 //! version, [`Ciphertexts::unpack`] turns cells into files. While an earlier version runs, it may write a ciphertext as
 //! a file that is a cell, too, and it destroys only files. Reads and erasures here therefore cover both.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use keymesh_mesh::cold_store::SMALL_CIPHERTEXT;
 use keymesh_wire::ids::{BlobHash, DocumentId};
@@ -28,8 +28,6 @@ pub struct Ciphertexts {
     files: Blobs,
     /// See [`Ciphertexts::take_damaged`].
     damaged: Mutex<Vec<(DocumentId, BlobHash)>>,
-    /// The damaged ones that were neither stored again nor destroyed.
-    unrepaired: Mutex<BTreeSet<(DocumentId, BlobHash)>>,
 }
 
 /// The opened ciphertexts, with the problems found in them.
@@ -58,10 +56,7 @@ impl Ciphertexts {
                 }
             }
         }
-        Ok(OpenedCiphertexts {
-            ciphertexts: Self { cells, files, damaged: Mutex::default(), unrepaired: Mutex::default() },
-            warnings,
-        })
+        Ok(OpenedCiphertexts { ciphertexts: Self { cells, files, damaged: Mutex::default() }, warnings })
     }
 
     /// Writes ciphertexts of one document. All are durable when this returns.
@@ -69,9 +64,7 @@ impl Ciphertexts {
         let (small, large): (Vec<_>, Vec<_>) =
             ciphertexts.iter().copied().partition(|(_, bytes)| bytes.len() <= cells::LARGEST);
         self.cells.put_all(document, &small)?;
-        self.files.put_all(document, &large)?;
-        ciphertexts.iter().for_each(|(hash, _)| _ = self.unrepaired().remove(&(document, *hash)));
-        Ok(())
+        self.files.put_all(document, &large)
     }
 
     /// Returns a ciphertext, or `None` if it is missing or damaged. See [`Ciphertexts::take_damaged`].
@@ -85,7 +78,6 @@ impl Ciphertexts {
             let mut damaged = self.damaged.lock().unwrap_or_else(PoisonError::into_inner);
             if damaged.len() < MAX_DAMAGED {
                 damaged.push((document, hash));
-                self.unrepaired().insert((document, hash));
             }
             None
         })
@@ -96,19 +88,9 @@ impl Ciphertexts {
         std::mem::take(&mut *self.damaged.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns true unless a ciphertext was unreadable, and still waits for its repair.
-    pub(crate) fn is_intact(&self) -> bool {
-        self.unrepaired().is_empty()
-    }
-
-    fn unrepaired(&self) -> MutexGuard<'_, BTreeSet<(DocumentId, BlobHash)>> {
-        self.unrepaired.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Destroys ciphertexts of one document.
     pub fn erase_all(&self, document: DocumentId, hashes: &[BlobHash]) -> Result<(), DiskError> {
         self.cells.erase_all(document, hashes)?;
-        hashes.iter().for_each(|hash| _ = self.unrepaired().remove(&(document, *hash)));
         hashes.iter().try_for_each(|hash| self.files.erase(document, *hash).map(drop))
     }
 

@@ -14,6 +14,7 @@
 //! [`Health::conditions`]: crate::node::health::Health::conditions
 //! [`Health::core_silence`]: crate::node::health::Health::core_silence
 
+mod ciphertexts;
 mod disk;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -114,6 +115,7 @@ pub async fn watch(node: Arc<Node>, files: Files) {
                 // The mesh's problems have not ended only because this node no longer sees them.
                 if !node.health.has_left() {
                     log_changes(&node.health.conditions(), &public);
+                    ciphertexts::log_new(node.view(), &node.health.conditions(), &public);
                 }
                 node.health.conditions.store(Arc::new(public));
             }
@@ -168,6 +170,7 @@ fn find(node: &Node, view: &View, files: &Files) -> Vec<Finding> {
             found.extend(conditions::of_mesh(mesh, &around));
         }
         found.extend(served_tenants(view).flat_map(|tenant| conditions::of_tenant(tenant, &around)));
+        found.extend(ciphertexts::findings(view));
         found.extend(conditions::of_limits(&node.health.limits.load()));
         found.extend(node.health.of_keys.load().iter().cloned());
     }

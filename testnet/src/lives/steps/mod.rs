@@ -9,6 +9,7 @@
 
 pub mod answers;
 pub mod backups;
+mod ciphertexts;
 mod clients;
 mod confidential;
 mod confirmations;
@@ -71,6 +72,7 @@ static TOPICS: &[&[Step]] = &[
     tenant_file::STEPS,
     refusals::STEPS,
     losses::STEPS,
+    ciphertexts::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

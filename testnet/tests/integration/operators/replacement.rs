@@ -107,7 +107,7 @@ fn a_running_and_a_dead_node_leave_three_tenants() {
 }
 
 #[test]
-fn the_last_nodes_with_a_destroyed_key_stay_while_it_can_be_saved() {
+fn a_destruction_can_be_cancelled_after_all_nodes_were_replaced() {
     let mut mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let key = mesh.quorum.to_string();
     let admin = |net: &Testnet, line: &str| {
@@ -120,12 +120,11 @@ fn the_last_nodes_with_a_destroyed_key_stay_while_it_can_be_saved() {
     let (net, line) = (&mesh.net, "node replace n1 n2 n3 --with n4 n5 n6 --machines-ready --wait=3m");
     net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
     let report = admin(net, line).printed().value.to_string();
-    assert!(report.contains("can still be cancelled") && !report.contains("displace"), "{report}");
-
-    admin(net, &format!("key destroy {key} --cancel")).done().expect("cancelled");
-    let report = admin(net, line).printed().value.to_string();
     assert!(report.contains("displace"), "{report}");
     net.kill(&[0, 1, 2]);
+
+    net.cli_at("admin", &new).json(["key", "destroy", &key, "--cancel", "--tenant", "acme"]).expect("cancelled");
+    net.wait_equal(&new, TIMEOUT).expect("all nodes know the same");
     let answer = mesh.instance.get(net, &new, &key, "quorum", 60).expect("the agent runs");
     assert!(answer.succeeded(), "{}", answer.stderr);
 }

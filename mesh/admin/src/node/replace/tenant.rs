@@ -191,33 +191,30 @@ impl Run {
             return Ok(Some((what, StepState::Done)));
         }
         let mut missing = needed_ciphertexts(document);
-        let revocable = tenant.state.revocable_blobs();
+        let revocable = tenant.state.blobs_revocable_at(env.now());
         missing.retain(|hash| tenant.state.keys_need_blob(hash) || revocable.contains(hash));
         let source = Source::all_nodes(env)?;
         let stays = |node: NodeId| tenant.state.nodes.contains_key(&node) && !tenant.leaving.contains(&node);
         let doors = connect::every_door(env, &env.mesh_document()?.document).into_iter();
         let (doors, mut old): (Vec<_>, Vec<_>) = doors.partition(|door| door.node.is_some_and(stays));
-        old.retain(|door| {
-            door.node.is_some_and(|node| tenant.state.nodes.contains_key(&node) && self.up.contains(&node))
-        });
+        let may_return = |node: NodeId| tenant.state.nodes.contains_key(&node) && !tenant.is_declared_lost(&node);
+        old.retain(|door| door.node.is_some_and(may_return));
         if doors.is_empty() {
             let why = "it would have no node left that accepts connections; name one after --with".to_owned();
             return Ok(Some((what, StepState::Blocked { why })));
         }
-        let absent_from = |doors: &[Door], mut missing: BTreeSet<BlobHash>| {
-            for mut reader in doors.iter().filter_map(|door| source.open(document.id(), door).ok()) {
-                // Another node may have what this one does not return.
-                let _ = reader.find_ciphertexts(&mut missing, |_| Ok(()));
-            }
-            missing
+        let remove_found = |door: &Door, missing: &mut BTreeSet<BlobHash>| {
+            source.open(document.id(), door).ok()?.find_ciphertexts(missing, |_| Ok(())).ok()
         };
-        let (missing, destroyed): (BTreeSet<_>, BTreeSet<_>) =
-            absent_from(&doors, missing).into_iter().partition(|hash| tenant.state.keys_need_blob(hash));
-        // New nodes do not fetch a destroyed key, although its destruction can still be cancelled.
-        if !destroyed.is_empty() && absent_from(&old, destroyed.clone()) != destroyed {
-            let why = "of the nodes that answer, only those that leave have a key whose destruction can still be cancelled; \
-                       cancel it or wait for its erasure, and repeat the command then";
-            return Ok(Some((what, StepState::Blocked { why: why.to_owned() })));
+        for door in &doors {
+            // Another node may have what this one does not return.
+            remove_found(door, &mut missing);
+        }
+        // Waiting cannot save a destroyed key that no node has.
+        let mut nowhere: BTreeSet<_> =
+            missing.iter().copied().filter(|hash| !tenant.state.keys_need_blob(hash)).collect();
+        if !nowhere.is_empty() && old.iter().all(|door| remove_found(door, &mut nowhere).is_some()) {
+            missing = &missing - &nowhere;
         }
         if missing.is_empty() {
             self.copied.insert(tenant.state.tenant);

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::list::{KEYS_WITHOUT_BACKUP, LOCKED_OUT, NEWER_TENANTS, NOT_SERVING, REPORTED};
+use keymesh_advisor::conditions::list::{
+    KEYS_WITHOUT_BACKUP, LOCKED_OUT, MISSING_CIPHERTEXTS, NEWER_TENANTS, NOT_SERVING, REPORTED,
+};
 use keymesh_advisor::conditions::{
     Check, Condition, Finding, Hindrance, Releases, Severity, Stops, Subject, Surroundings, Survey, joined,
 };
@@ -238,7 +240,7 @@ pub fn in_tenant(around: &Surroundings, nodes: &[NodeReport], tenant: TenantId) 
     around
 }
 
-fn has_condition(status: &Status, code: &str) -> bool {
+pub(super) fn has_condition(status: &Status, code: &str) -> bool {
     status.conditions.iter().flatten().any(|condition| condition.code == code)
 }
 
@@ -331,7 +333,7 @@ pub(crate) fn has_locked_out_machines(nodes: &[NodeReport], tenant: &TenantId) -
 /// Returns true if nodes can differ in a condition. All others follow from the documents.
 fn depends_on_node(condition: &Condition) -> bool {
     condition.stops == Some(Stops::AfterLeases)
-        || condition.code == LOCKED_OUT
+        || [LOCKED_OUT, MISSING_CIPHERTEXTS].contains(&condition.code)
         || matches!(condition.check, Check::Node(_) | Check::Limit(_))
 }
 
