@@ -126,7 +126,7 @@ const LAYOUTS: Step<ProviderOnly> = Step {
         promised!(
             warnings.len() == 2
                 && warnings[0].as_str().is_some_and(|text| text.contains(zones))
-                && warnings[1].as_str().is_some_and(|text| text.contains("replaced")),
+                && warnings[1].as_str().is_some_and(|text| text.contains("Changes stop")),
             "the command should warn about the layout's weakness: {}",
             proposed.value
         );
