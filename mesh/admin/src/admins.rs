@@ -166,7 +166,7 @@ fn people(changes: &ChangeSet) -> &BTreeMap<PrincipalId, Admin> {
 fn expect_new(changes: &ChangeSet, new: &Person, allow_same_name: bool) -> Result<(), AdminError> {
     let (people, noun) = (people(changes), role(changes).noun());
     if let Some(known) = people.get(&new.principal) {
-        let state = if known.suspended { ", suspended for now; see `keymesh admin restore`" } else { "" };
+        let state = if known.suspended { ", suspended for now; see `keymesh lift`" } else { "" };
         let place = name_of(&changes.held.document);
         return Err(AdminError::usage(format!("{} is an {noun} of {place} already{state}", known.person.name)));
     }
