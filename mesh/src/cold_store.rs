@@ -10,7 +10,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use keymesh_wire::ids::{BlobHash, DocumentId, StatementId};
+use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, StatementId};
 
 /// The size up to which a ciphertext is small. Nodes remember only the sizes of the others.
 pub const SMALL_CIPHERTEXT: usize = 512;
@@ -44,6 +44,8 @@ pub struct Ciphertexts {
     cold_store: Option<(DocumentId, Arc<dyn ColdStore>)>,
     /// In a view: the ciphertexts of live keys and the copies of headers that the node lacks.
     pub(crate) lacking: OrdSet<BlobHash>,
+    /// In a view: the ciphertexts that the node keeps or fetches although their keys are destroyed.
+    pub(crate) revocable: Arc<BTreeMap<BlobHash, KeyId>>,
 }
 
 impl Ciphertexts {
@@ -54,7 +56,7 @@ impl Ciphertexts {
             here: hashes.into_iter().map(|hash| (hash, None)).collect(),
             large,
             cold_store: Some((document, cold_store)),
-            lacking: OrdSet::new(),
+            ..Self::default()
         }
     }
 

@@ -234,12 +234,13 @@ impl TenantView {
         }
     }
 
-    /// Returns the ciphertexts that live keys and keyrings need, but that this node lacks.
+    /// Returns the ciphertexts that this node lacks: of live keys and keyrings, and of keys whose destruction can be cancelled.
     #[doc(hidden)]
     pub fn missing_ciphertexts(&self) -> impl Iterator<Item = BlobHash> {
         // One dishonest node can name copies of headers that do not exist, so these do not count.
         let of_keys = self.blobs.lacking.iter().copied().filter(|hash| self.tenant().is_of_live_key(hash));
-        of_keys.chain(self.tenant().wanted_capsules().filter(|hash| !self.blobs.contains_key(hash)))
+        let others = self.tenant().wanted_capsules().chain(self.blobs.revocable.keys().copied());
+        of_keys.chain(others.filter(|hash| !self.blobs.contains_key(hash)))
     }
 
     /// Returns a version of a key, if this node has its ciphertexts.

@@ -2,6 +2,7 @@
 
 use keymesh_advisor::conditions::BackupProgress;
 use keymesh_wire::api::Status;
+use keymesh_wire::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
 /// A node's status, with the fields that the released type cannot gain.
@@ -13,11 +14,15 @@ pub struct NodeStatus {
     /// Its continuous backup at each destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub continuous_backups: Vec<BackupProgress>,
+    /// The tenants whose keys need ciphertexts that it lacks now. Its conditions report only gaps that have lasted. Nodes of
+    /// earlier versions return none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_ciphertexts: Option<Vec<TenantId>>,
 }
 
 impl NodeStatus {
     pub fn new(status: Status, continuous_backups: Vec<BackupProgress>) -> Self {
-        Self { status, continuous_backups }
+        Self { status, continuous_backups, missing_ciphertexts: None }
     }
 }
 

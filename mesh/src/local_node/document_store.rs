@@ -34,7 +34,7 @@ pub struct DocumentStore {
     /// Missing ciphertexts of live keys, with the state that they were derived from.
     lacking: BTreeMap<DocumentId, (Arc<DocumentState>, OrdSet<BlobHash>)>,
     /// The ciphertexts of destroyed keys whose erasure is not due yet, each with one such key.
-    revocable: BTreeMap<DocumentId, BTreeMap<BlobHash, KeyId>>,
+    revocable: BTreeMap<DocumentId, Arc<BTreeMap<BlobHash, KeyId>>>,
     /// The unreadable ciphertexts. Their remains are on the disk until they are stored again or erased.
     damaged: BTreeSet<(DocumentId, BlobHash)>,
     cold_store: Option<Arc<dyn ColdStore>>,
@@ -362,7 +362,12 @@ impl DocumentStore {
 
     /// Sets the ciphertexts that this node fetches and stores although their keys are destroyed.
     pub(crate) fn set_revocable(&mut self, document: DocumentId, blobs: BTreeMap<BlobHash, KeyId>) {
-        self.revocable.insert(document, blobs);
+        let known = self.revocable.entry(document).or_default();
+        if **known != blobs {
+            *known = Arc::new(blobs);
+            // Views contain them.
+            self.changed.insert(document);
+        }
     }
 
     fn wants_blob(&self, document: &DocumentId, hash: &BlobHash) -> bool {
@@ -392,6 +397,7 @@ impl DocumentStore {
     pub fn blobs_of(&self, id: &DocumentId) -> Ciphertexts {
         let mut blobs = self.blobs.get(id).cloned().unwrap_or_default();
         blobs.lacking = self.missing_of_keys(id).cloned().unwrap_or_default();
+        blobs.revocable = self.revocable.get(id).cloned().unwrap_or_default();
         blobs
     }
 
@@ -568,7 +574,7 @@ impl Inventory for DocumentStore {
     fn missing_blobs(&self, document: &DocumentId) -> Vec<BlobHash> {
         let Some(tenant) = self.documents.get(document).and_then(Document::tenant) else { return Vec::new() };
         let here = self.blobs.get(document);
-        let revocable = self.revocable.get(document).into_iter().flat_map(BTreeMap::keys).copied();
+        let revocable = self.revocable.get(document).into_iter().flat_map(|blobs| blobs.keys()).copied();
         let is_missing = |hash: &BlobHash| !here.is_some_and(|blobs| blobs.contains_key(hash));
         let mut wanted: BTreeSet<BlobHash> = tenant.wanted_capsules().chain(revocable).filter(is_missing).collect();
         wanted.extend(self.lacking.get(document).into_iter().flat_map(|(_, lacking)| lacking));

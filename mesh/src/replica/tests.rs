@@ -265,6 +265,22 @@ fn a_node_fetches_a_destroyed_key_only_until_its_erasure() {
     assert_eq!(fetches_and_keeps(Millis(0), DESTROY_DELAY), (false, false), "its clock was set back");
 }
 
+#[test]
+fn a_destroyed_key_counts_as_missing_only_while_it_can_be_saved() {
+    let mut mesh = TestMesh::new();
+    let (key, keyring, tenant, hash) = (mesh.key, mesh.keyring, mesh.tenant_id(), ciphertext_of_key(&mesh));
+    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.agree_on_block(1);
+    mesh.blobs.retain(|(stored, _)| *stored != hash);
+    let mut node = mesh.node("n2");
+    let mut is_missing_after = |time: Millis| {
+        drop(node.step(Now { wall: NOW.wall.plus(time), boot: NOW.boot.plus(time) }, &mut rng(), Input::Tick));
+        node.view().tenants[&tenant].missing_ciphertexts().any(|missing| missing == hash)
+    };
+    assert!(is_missing_after(Millis(0)));
+    assert!(!is_missing_after(DESTROY_DELAY));
+}
+
 fn ciphertext_of_key(mesh: &TestMesh) -> BlobHash {
     mesh.node("n2").view().tenants[&mesh.tenant_id()].tenant().keys[&mesh.key].versions[0].wrapped.ciphertext
 }

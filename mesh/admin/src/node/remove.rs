@@ -15,14 +15,16 @@ use serde::Serialize;
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan};
-use crate::report::removed_nodes::keep_running;
+use crate::report::removed_nodes::{keep_running, lacking_ciphertexts};
 use crate::report::{fault_tolerance, trust_report, waiting_for};
 use crate::session::change_set::{ChangeSet, SubmitReport};
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
+use crate::session::node_reports::query_nodes;
 use crate::session::presence;
 use crate::text::format::list_words;
+use crate::warning::WarningKind;
 
 /// Time that the command waits until removed nodes have lost their votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,8 +53,10 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
         cards.iter().filter(|card| changes.held.mesh().nodes.contains_key(&card.node)).collect();
     let mut impact = Vec::new();
     if !members.is_empty() {
-        ensure_others_can_decide(env, &changes.held, &members.iter().map(|card| card.node).collect())?;
+        let gone = members.iter().map(|card| card.node).collect();
+        ensure_others_can_decide(env, &changes.held, &gone)?;
         impact.push(format!("remove {names}"));
+        warn_of_missing_ciphertexts(env, &gone);
     }
     let seated = changes.held.document.seated_nodes();
     let mut removed = Vec::new();
@@ -147,6 +151,21 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
         }
     }
     Ok(())
+}
+
+/// Warns if nodes that stay may still be fetching keys from those that go. A stolen node cannot wait for that.
+fn warn_of_missing_ciphertexts(env: &Env, gone: &BTreeSet<NodeId>) {
+    let Ok((_, reports)) = query_nodes(env) else { return };
+    let lacking =
+        lacking_ciphertexts(reports.iter().filter(|one| one.node().is_some_and(|node| !gone.contains(&node))));
+    if !lacking.is_empty() {
+        let warning = format!(
+            "ciphertexts are missing on {}, and cannot be fetched from a removed node; unless a node was stolen, keep it \
+             in the mesh until they have arrived",
+            list_words(&lacking)
+        );
+        env.warn(WarningKind::LossOfKeys, warning);
+    }
 }
 
 /// Returns true if enough `members` run to decide now, but not without those that are `gone`. `needed` returns how many of

@@ -372,6 +372,11 @@ impl Run {
             StepState::Blocked { why: format!("the admins of {tenants} must run the command") }
         } else if !others.is_empty() {
             StepState::Nodes { why: format!("no confirmation from {}; all nodes have to run", list_words(&others)) }
+        } else if let Some(node) = removed.iter().find(|node| !node.lacking_members.is_empty()) {
+            let lacking = list_words(&node.lacking_members);
+            StepState::Nodes {
+                why: format!("ciphertexts are missing on {lacking}; if that lasts, see `keymesh status`"),
+            }
         } else if removed.iter().any(|node| !node.may_be_erased) {
             StepState::Blocked { why: "nodes of earlier versions do not report this; upgrade them".to_owned() }
         } else {

@@ -32,6 +32,12 @@ pub struct RemovedNode {
     /// The tenants among them.
     #[serde(skip)]
     tenants: BTreeSet<String>,
+    /// The members that lack ciphertexts, which its disk may have.
+    #[serde(skip)]
+    pub(crate) lacking_members: Vec<String>,
+    /// True if a member is too old to report missing ciphertexts.
+    #[serde(skip)]
+    is_unchecked: bool,
 }
 
 /// Returns the nodes that were removed lately or that something still needs. `nodes` are the reports of the others.
@@ -42,7 +48,7 @@ pub fn removed_nodes(mesh: &Document, nodes: &[NodeReport], now: WallTime) -> Ve
     let needs = needs(nodes);
     let is_listed = |node: &NodeId, time: &WallTime| is_recent(time) || needs.contains_key(node);
     let gone = removed.iter().filter(|(card, time)| is_listed(&card.node, time)).map(|(card, _)| card);
-    let is_known = is_known(mesh, nodes);
+    let (is_known, lacking_members) = (is_known(mesh, nodes), lacking_ciphertexts(nodes.iter()));
     let mut all: Vec<RemovedNode> = gone
         .chain(state.former.values())
         .map(|card| {
@@ -54,9 +60,11 @@ pub fn removed_nodes(mesh: &Document, nodes: &[NodeReport], now: WallTime) -> Ve
             RemovedNode {
                 node: card.node,
                 name: card.name.clone(),
-                may_be_erased: is_known && needed_by.is_empty(),
+                may_be_erased: is_known && needed_by.is_empty() && lacking_members.is_empty(),
                 needed_by: needed_by.into_iter().collect(),
                 tenants,
+                lacking_members: lacking_members.clone(),
+                is_unchecked: nodes.iter().any(|node| node.status().is_some() && node.missing_ciphertexts.is_none()),
             }
         })
         .collect();
@@ -93,6 +101,11 @@ fn needs(nodes: &[NodeReport]) -> BTreeMap<NodeId, BTreeSet<String>> {
         }
     }
     needs
+}
+
+/// Returns the names of the nodes that lack ciphertexts.
+pub(crate) fn lacking_ciphertexts<'n>(nodes: impl Iterator<Item = &'n NodeReport>) -> Vec<String> {
+    nodes.filter(|node| node.lacks_ciphertexts()).map(|node| node.name.clone()).collect()
 }
 
 /// Returns true if all nodes of the mesh report which nodes they need.
@@ -145,12 +158,20 @@ pub fn erasable(removed: &[RemovedNode]) -> Option<String> {
     };
     let (erasable, unknown) = (names(true), names(false));
     if !erasable.is_empty() {
+        let doubt = match removed.iter().any(|node| node.is_unchecked) {
+            true => ", unless they have the last copy of a key, which only upgraded nodes can tell",
+            false => "",
+        };
         Some(format!(
-            "removed nodes that may be erased: {}; reports stay incomplete unless admins have saved their logs: keymesh audit save --help",
+            "removed nodes that may be erased: {}{doubt}; reports stay incomplete unless admins have saved their logs: keymesh audit save --help",
             list_words(&erasable)
         ))
     } else if !unknown.is_empty() {
-        Some(format!("removed nodes to keep until all others answer: {}", list_words(&unknown)))
+        let until = match removed.iter().find(|node| !node.lacking_members.is_empty()) {
+            Some(node) => format!("while ciphertexts are missing on {}", list_words(&node.lacking_members)),
+            None => "until all others answer".to_owned(),
+        };
+        Some(format!("removed nodes to keep {until}: {}", list_words(&unknown)))
     } else {
         None
     }
@@ -196,7 +217,7 @@ mod tests {
 
     /// Returns the report of a member that needs these removed nodes.
     fn member(number: u8, needs: &[u8]) -> NodeReport {
-        let mut report = answering(number, "aa", vec![]);
+        let mut report = NodeReport { missing_ciphertexts: Some(Vec::new()), ..answering(number, "aa", vec![]) };
         if let crate::report::status::NodeAnswer::Status { status, .. } = &mut report.answer {
             (status.card, status.level) = (Some(node_card(number)), REPORTS_NEEDS);
             status.documents[0].needs_removed = needs.iter().map(|number| node_card(*number).node).collect();
@@ -217,6 +238,18 @@ mod tests {
         let texts = [erasable(&all), erasable(&unknown), needed_by_tenants(&needed).pop()];
         assert_eq!(erasable(&needed), None);
         assert_snapshot!("removed-nodes", texts.map(Option::unwrap_or_default).join("\n"));
+    }
+
+    #[test]
+    fn a_removed_node_is_kept_while_another_one_lacks_ciphertexts() {
+        let mut nodes = [member(1, &[]), member(2, &[])];
+        nodes[1].missing_ciphertexts = Some(vec![keymesh_wire::ids::TenantId::from_bytes([1; 32])]);
+        let lacking = removed_nodes(&mesh().document, &nodes, WallTime(0));
+        assert!(!lacking[0].may_be_erased);
+        nodes[1].missing_ciphertexts = None;
+        let unreported = removed_nodes(&mesh().document, &nodes, WallTime(0));
+        let lines = [lacking, unreported].map(|removed| erasable(&removed).expect("a line"));
+        assert_snapshot!("removed-with-last-copies", lines.join("\n"));
     }
 
     #[test]

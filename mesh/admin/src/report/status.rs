@@ -71,6 +71,9 @@ pub struct NodeReport {
     /// Its continuous backup at each destination.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub continuous_backups: Vec<BackupProgress>,
+    /// The tenants whose keys need ciphertexts that it lacks now, if it reports that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_ciphertexts: Option<Vec<TenantId>>,
     /// Its zone, if the mesh or the node itself knows it.
     #[serde(skip)]
     pub zone: Option<String>,
@@ -99,6 +102,10 @@ pub enum NodeAnswer {
 }
 
 impl NodeReport {
+    pub(crate) fn lacks_ciphertexts(&self) -> bool {
+        self.missing_ciphertexts.as_ref().is_some_and(|tenants| !tenants.is_empty())
+    }
+
     /// Returns the time up to which one of its continuous backups has everything.
     pub fn backup_reach(&self) -> Option<WallTime> {
         self.continuous_backups.iter().filter_map(|backup| backup.reach).max()
@@ -323,6 +330,7 @@ pub mod tests {
     fn a_node_that_accepts_no_connections_is_a_problem_only_without_any() {
         let inside = |connected_to: &[&str]| NodeReport {
             continuous_backups: Vec::new(),
+            missing_ciphertexts: None,
             name: "c1".into(),
             door: None,
             reachable: false,

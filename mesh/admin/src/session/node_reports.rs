@@ -50,7 +50,10 @@ fn node(door: Door, answer: Result<(NodeStatus, WallTime), ClientError>, mesh: O
     let admitted = door.node.and_then(|node| mesh?.nodes.get(&node));
     let zone = card.or(admitted).map(|card| card.zone.clone());
     let reachable = answer.is_ok();
-    let continuous_backups = answer.as_ref().map(|(answer, _)| answer.continuous_backups.clone()).unwrap_or_default();
+    let (continuous_backups, missing_ciphertexts) = answer
+        .as_ref()
+        .map(|(answer, _)| (answer.continuous_backups.clone(), answer.missing_ciphertexts.clone()))
+        .unwrap_or_default();
     let answer = match answer {
         Ok((NodeStatus { status, .. }, now)) => {
             let clock_difference_ms = status.time.0.cast_signed().saturating_sub(now.0.cast_signed());
@@ -58,7 +61,7 @@ fn node(door: Door, answer: Result<(NodeStatus, WallTime), ClientError>, mesh: O
         }
         Err(error) => NodeAnswer::Error { node: door.node, error: error.to_string() },
     };
-    NodeReport { name, door: Some(door.address), reachable, answer, zone, continuous_backups }
+    NodeReport { name, door: Some(door.address), reachable, answer, zone, continuous_backups, missing_ciphertexts }
 }
 
 /// Reports the nodes that accept no connections, as the others see them. `asked` are the reports of those.
@@ -77,6 +80,7 @@ fn nodes_inside(mesh: &MeshState, asked: &[NodeReport]) -> Vec<NodeReport> {
             answer: NodeAnswer::Inside { node: card.node, connected_to },
             zone: Some(card.zone.clone()),
             continuous_backups: Vec::new(),
+            missing_ciphertexts: None,
         }
     };
     inside.map(report).collect()

@@ -62,6 +62,7 @@ pub fn answering(number: u8, digest: &str, peers: Vec<PeerStatus>) -> NodeReport
         answer,
         zone: None,
         continuous_backups: Vec::new(),
+        missing_ciphertexts: None,
     }
 }
 
@@ -77,6 +78,7 @@ pub fn silent(number: u8) -> NodeReport {
         answer,
         zone: None,
         continuous_backups: Vec::new(),
+        missing_ciphertexts: None,
     }
 }
 

@@ -33,6 +33,12 @@ pub fn served_tenants(view: &View) -> impl Iterator<Item = &TenantState> {
     readable.map(|held| held.tenant()).filter(|tenant| view.counts(tenant, &view.me))
 }
 
+/// Returns the [served tenants](served_tenants) whose keys need ciphertexts that this node lacks.
+pub(crate) fn lacking_ciphertexts(view: &View) -> impl Iterator<Item = &TenantState> {
+    served_tenants(view)
+        .filter(|tenant| view.tenant(&tenant.tenant).is_some_and(|held| held.missing_ciphertexts().next().is_some()))
+}
+
 /// Returns what this node knows besides the state of documents.
 pub fn surroundings(node: &Node, view: &View) -> Surroundings {
     let up: BTreeSet<NodeId> = node.peers.up().into_iter().chain(node.relayed()).chain([node.me]).collect();

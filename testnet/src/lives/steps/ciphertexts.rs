@@ -7,9 +7,10 @@ use std::{fs, thread};
 use keymesh_wire::ids::BlobHash;
 
 use super::Step;
+use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::{Life, text};
-use crate::lives::model::{FIRST_KEY, KeyState, Model};
+use crate::lives::life::{Life, list, text};
+use crate::lives::model::{FIRST_KEY, Key, KeyState};
 
 /// Time for which a node lacks a ciphertext before it reports that.
 const WARNING_DELAY: Duration = Duration::from_secs(40);
@@ -17,15 +18,15 @@ const WARNING_DELAY: Duration = Duration::from_secs(40);
 pub const STEPS: &[Step] = &[
     Step {
         name: "damage-destroyed-key",
-        weight: |model| model.weight(is_calm(model) && !model.keys_in(KeyState::Doomed).is_empty(), 6),
+        weight: |model| model.weight(!model.has_lost_node() && !model.keys_in(KeyState::Doomed).is_empty(), 6),
         run: damage_destroyed_key,
     },
-    Step { name: "damage-all-copies", weight: |model| model.weight(is_calm(model), 1), run: damage_all_copies },
+    Step {
+        name: "damage-all-copies",
+        weight: |model| model.weight(model.unfinished() == 0, 1),
+        run: damage_all_copies,
+    },
 ];
-
-fn is_calm(model: &Model) -> bool {
-    !model.has_lost_node() && model.unfinished() == 0
-}
 
 /// A node loses a key whose destruction can still be cancelled, and gets it back.
 fn damage_destroyed_key(life: &mut Life) -> Result<(), Fault> {
@@ -50,13 +51,35 @@ fn damage_all_copies(life: &mut Life) -> Result<(), Fault> {
     let intact = Cell::find(life, repaired, &hash)?;
     all.iter().filter_map(|index| Cell::find(life, *index, &hash).ok()).try_for_each(Cell::damage)?;
     life.net.start(&all)?;
+    check_erasable_nodes(life)?;
     thread::sleep(WARNING_DELAY);
     life.soon(|| Check::Status.require(warns(life)?, format!("no node has {FIRST_KEY}, but it does not warn")))?;
+    check_import(life)?;
 
     life.net.kill(&[repaired]);
     intact.write()?;
     life.net.start(&[repaired])?;
     life.soon(|| Check::Status.require(!warns(life)?, "it still warns of missing ciphertexts"))
+}
+
+/// A removed node may have the last copy, even before the others warn.
+fn check_erasable_nodes(life: &Life) -> Result<(), Fault> {
+    let status = life.soon(|| life.look("status"))?;
+    let is_erasable = list(&status.value["removed_nodes"]).iter().any(|node| node["may_be_erased"] == true);
+    Check::Status.require(!is_erasable, format!("no member has {FIRST_KEY}, but a removed node may be erased"))
+}
+
+/// A person who imports a leased key reads that its keyring may be among the lost data.
+fn check_import(life: &mut Life) -> Result<(), Fault> {
+    let path = format!("pay/fast/{}", life.dice.name("imported"));
+    let line = format!("key import {path} --from imported.hex --encoding hex");
+    life.write("imported.hex", &"c3".repeat(32))?;
+    life.say(format!("ann$ keymesh {line}"));
+    let shown = output(&life.keymesh("ann").run(words(&line))?);
+    Check::Advice.require(shown.contains("keep the original"), format!("the import does not warn:\n{shown}"))?;
+    let id = life.soon(|| Ok(life.look(&format!("key show {path}"))?.text("/key")?))?;
+    life.model.keys.insert(path.clone(), Key { id, bytes: 32, state: KeyState::Active, is_in_doubt: false });
+    life.newest(&path).map(drop)
 }
 
 fn warns(life: &Life) -> Result<bool, Fault> {

@@ -220,7 +220,10 @@ impl Run {
             self.copied.insert(tenant.state.tenant);
             return Ok(Some((what, StepState::Done)));
         }
-        let why = format!("they lack {}, which they fetch from any node that runs", count(missing.len(), "ciphertext"));
+        let why = format!(
+            "they lack {}, which they fetch from any admitted node that runs",
+            count(missing.len(), "ciphertext")
+        );
         Ok(Some((what, StepState::Nodes { why })))
     }
 

@@ -240,7 +240,7 @@ pub fn in_tenant(around: &Surroundings, nodes: &[NodeReport], tenant: TenantId) 
     around
 }
 
-pub(super) fn has_condition(status: &Status, code: &str) -> bool {
+fn has_condition(status: &Status, code: &str) -> bool {
     status.conditions.iter().flatten().any(|condition| condition.code == code)
 }
 

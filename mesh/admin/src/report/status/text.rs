@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 
 use keymesh_advisor::conditions::Severity;
-use keymesh_advisor::conditions::list::MISSING_CIPHERTEXTS;
 use keymesh_wire::api::Status;
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::conditions::{ConditionReport, has_condition};
+use super::conditions::ConditionReport;
 use super::connections::reach;
 use super::nodes::{nodes_table, summary_table, zones_table};
 use super::{DigestReport, DocumentReport, HeldDocument, MANY, MeshStatus, NodeAnswer, NodeReport};
@@ -49,9 +48,7 @@ impl MeshStatus {
             let slowest = node.continuous_backups.iter().max_by_key(|backup| (backup.reach.is_none(), backup.lag));
             let lag = match slowest {
                 None => "none".to_owned(),
-                Some(_) if node.status().is_some_and(|status| has_condition(status, MISSING_CIPHERTEXTS)) => {
-                    "may lack ciphertexts".to_owned()
-                }
+                Some(_) if node.lacks_ciphertexts() => "may lack ciphertexts".to_owned(),
                 Some(backup)
                     if backup.reach.is_none() && node.continuous_backups.iter().any(|one| one.reach.is_some()) =>
                 {

@@ -35,6 +35,7 @@ use super::Shared;
 use super::answer::{Json, Refused, bytes_of};
 use super::body;
 use super::session::Connection;
+use crate::node::conditions::lacking_ciphertexts;
 use crate::node::crash::Plan;
 
 type Answer<T> = Result<Json<T>, Refused>;
@@ -269,7 +270,9 @@ pub(super) async fn blob(
 }
 
 pub(super) async fn status(State(shared): Node) -> Answer<NodeStatus> {
-    Ok(Json(NodeStatus::new(shared.node.status().await?, shared.node.backup_progress())))
+    let mut status = NodeStatus::new(shared.node.status().await?, shared.node.backup_progress());
+    status.missing_ciphertexts = Some(lacking_ciphertexts(&shared.node.view()).map(|tenant| tenant.tenant).collect());
+    Ok(Json(status))
 }
 
 pub(super) async fn backup_settings(State(shared): Node, Extension(connection): Conn) -> Answer<BackupSettings> {

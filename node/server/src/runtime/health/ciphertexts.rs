@@ -8,16 +8,13 @@ use keymesh_advisor::conditions::{Finding, PublicCondition};
 use keymesh_mesh::view::{TenantView, View};
 use keymesh_wire::ids::{BlobHash, TenantId};
 
-use crate::node::conditions::served_tenants;
+use crate::node::conditions::lacking_ciphertexts;
 
 /// Maximum number of keys and keyrings in one line of the log.
 const MAX_LISTED: usize = 10;
 
 pub(super) fn findings(view: &View) -> impl Iterator<Item = Finding> {
-    served_tenants(view).filter_map(|tenant| {
-        view.tenant(&tenant.tenant)?.missing_ciphertexts().next()?;
-        Finding::about(tenant, MISSING_CIPHERTEXTS, String::new())
-    })
+    lacking_ciphertexts(view).filter_map(|tenant| Finding::about(tenant, MISSING_CIPHERTEXTS, String::new()))
 }
 
 /// Logs the affected keys of each tenant for which the condition has just begun.
