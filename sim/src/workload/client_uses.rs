@@ -12,7 +12,7 @@ use keymesh_wire::ids::{KeyId, NodeId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose};
 use keymesh_wire::suite::Suite;
 
-use super::{PendingRequest, Run};
+use super::{PendingRequest, Run, Tenancy};
 use crate::collect::Collected;
 use crate::draw;
 use crate::gateways::ClientRequest;
@@ -79,7 +79,7 @@ impl Run {
         let name = MACHINES[self.place(MACHINES.len())];
         let token = if draw::chance(&mut self.world.rng, 100) { b"guess" } else { TOKEN };
         let machine = TangMachine { name: name.to_owned(), token: token.to_vec() };
-        match self.tenants[tenant].tang_keys.get(&(key, name)).copied() {
+        match self.tenants[tenant].tang_keys.get(&(key, name)).and_then(|points| points.values().next()).copied() {
             // Any valid point is as good as another.
             Some(point) if self.place(2) == 0 => GatewayTask::Exchange(machine, point.to_vec()),
             _ => GatewayTask::Advertise(machine),
@@ -163,9 +163,10 @@ impl Run {
                 let first = committee.specs.first().ok_or_else(unknown)?;
                 let plan = SeatPlan::new(first.threshold.into(), first.members.len()).ok_or_else(unknown)?;
                 if let GatewayTask::Exchange(machine, point) = &request.task {
-                    let known = self.tenants[usage.tenant].tang_keys.get(&(key, named(machine)));
+                    let points = self.tenants[usage.tenant].tang_keys.get(&(key, named(machine)));
+                    let known = points.and_then(|points| points.get(&root)).ok_or_else(Unusable::default)?;
                     let point = Point::try_from(point.as_slice()).map_err(|_| unknown())?;
-                    let exchanged = reply.tang_exchange(plan, &point, &|public| Some(public) == known);
+                    let exchanged = reply.tang_exchange(plan, &point, &|public| public == known);
                     return exchanged.map(|point| point.to_vec()).map_err(|error| reply.suspicious(&error));
                 }
                 let custodians: BTreeSet<NodeId> = committee.spec.members.iter().copied().collect();
@@ -193,7 +194,11 @@ impl Run {
             }
             GatewayTask::Advertise(machine) => {
                 let Ok(point) = Point::try_from(value.as_slice()) else { return };
-                *self.tenants[tenant].tang_keys.entry((key, named(machine))).or_insert(point) == point
+                // Only a rotation under another root changes it. Commands refuse that, but these admins sign it.
+                let Tenancy { tang_keys, derived, .. } = &mut self.tenants[tenant];
+                let of_root = tang_keys.entry((key, named(machine))).or_default().entry(answer.root).or_insert(point);
+                let of_version = derived.entry((answer.version, machine.name.clone().into())).or_insert(point.to_vec());
+                *of_root == point && *of_version == point
             }
             GatewayTask::Exchange(machine, point) => {
                 let of = (answer.version, [machine.name.as_bytes(), point].concat());

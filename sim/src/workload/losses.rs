@@ -160,8 +160,12 @@ impl Run {
         let root = &state.roots[&sharing.root];
         let (part, lacking) =
             (&root.committees[usize::from(sharing.committee)], state.custodians_without_used_secrets(root));
-        let has_all = |node: &NodeId| self.is_gone(node) || (part.holders.contains(node) && !lacking.contains(node));
-        part.epoch >= sharing.epoch && part.spec.members.iter().all(has_all)
+        // A former member of another committee also waits for the secrets of that seat, until that committee is recovered.
+        let is_lost = |other: &RootCommittee| other.spec.members.iter().all(|node| self.is_gone(node));
+        let has_secrets = |node: &NodeId| !lacking.contains(node) || root.committees.iter().any(is_lost);
+        let has_all = |node: &NodeId| self.is_gone(node) || (part.holders.contains(node) && has_secrets(node));
+        let is_whole = !root.custodians().iter().any(|node| self.is_gone(node));
+        part.epoch >= sharing.epoch && part.spec.members.iter().all(has_all) && (!is_whole || lacking.is_empty())
     }
 
     /// Proposes new custodians, and lets two of the three holders answer their calls until they agree on the epoch.

@@ -121,8 +121,8 @@ pub(crate) struct Tenancy {
     pub(crate) displaced: BTreeSet<usize>,
     /// The secrets that custodians derived for clients, by version and input.
     pub(crate) derived: BTreeMap<(VersionId, Vec<u8>), Vec<u8>>,
-    /// The public Tang keys of machines.
-    pub(crate) tang_keys: BTreeMap<(KeyId, &'static str), keymesh_opening::Point>,
+    /// The public Tang keys of machines, for each root.
+    pub(crate) tang_keys: BTreeMap<(KeyId, &'static str), BTreeMap<RootId, keymesh_opening::Point>>,
     /// The heads that an admin saw some time ago, for [`Run::backdate`].
     pub(crate) remembered: Vec<StatementId>,
 }
