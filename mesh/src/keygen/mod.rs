@@ -103,6 +103,7 @@ impl KeyGeneration {
             node.warn_about(from, what, cx);
             return;
         }
+        self.leave_fenced(node);
         let identity = node.config.identity.clone();
         if let Some(ceremony) = self.ceremonies.get_mut(&(message.root, message.committee)) {
             let mut outcomes = ceremony.receive(&message, &identity, cx.now.boot, &mut cx.rng);
@@ -119,6 +120,7 @@ impl KeyGeneration {
 
     /// Continues key generations that are due.
     pub(crate) fn tick(&mut self, node: &mut LocalNode, cx: &mut Context<'_>) {
+        self.leave_fenced(node);
         let identity = node.config.identity.clone();
         let mut outcomes = BTreeMap::new();
         for (place, ceremony) in &mut self.ceremonies {
@@ -129,6 +131,11 @@ impl KeyGeneration {
         for (_, (tenant, outcomes)) in outcomes {
             self.carry_out(node, tenant, outcomes, cx);
         }
+    }
+
+    /// Drops the ceremonies of fenced tenants, as a restart does. They begin again if the fence opens.
+    fn leave_fenced(&mut self, node: &LocalNode) {
+        self.ceremonies.retain(|_, ceremony| !node.is_fenced(&ceremony.tenant()));
     }
 
     fn carry_out(&mut self, node: &mut LocalNode, tenant: TenantId, outcomes: Vec<Outcome>, cx: &mut Context<'_>) {

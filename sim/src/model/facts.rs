@@ -197,6 +197,8 @@ pub struct Facts {
     pub bound: BTreeMap<(RootId, String), (PrincipalId, InstanceFacts)>,
     /// The ends of those that are in fleets. They stay bound afterwards.
     pub ends: BTreeMap<(RootId, String), WallTime>,
+    /// Agents that are not bound for the keys of a root, because another one has enough votes for their instance, too.
+    pub rivals: BTreeSet<(RootId, PrincipalId)>,
     /// The votes on each instance, with their authors.
     pub votes: BTreeMap<String, Vec<(NodeId, EnrolmentVote)>>,
     /// The last definitions of each fleet.
@@ -298,8 +300,11 @@ impl Facts {
         let forgotten = read.forgotten(&facts.denials);
         facts.votes = read.votes();
         facts.votes.retain(|instance, _| !forgotten.contains(instance));
-        for (of, (agent, machine, end)) in read.bound(&facts.roots, &facts.denials) {
-            if !forgotten.contains(&machine.instance) {
+        for (of, mut claims) in read.valid_claims(&facts.roots, &facts.denials) {
+            if claims.iter().any(|(agent, ..)| *agent != claims[0].0) {
+                facts.rivals.extend(claims.iter().map(|(agent, ..)| (of.0, *agent)));
+            } else if !forgotten.contains(&of.1) {
+                let (agent, machine, end) = claims.swap_remove(0);
                 facts.ends.extend((end != WallTime(u64::MAX)).then(|| (of.clone(), end)));
                 facts.bound.insert(of, (agent, machine));
             }

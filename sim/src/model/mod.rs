@@ -85,6 +85,8 @@ pub enum Reason {
     NoTenant,
     /// The agent's key is not bound to exactly one instance.
     NotBound,
+    /// Another agent's key has enough votes for the same instance.
+    Rival,
     /// The key, its keyring or its version does not exist.
     NoKey,
     /// The agent, its instance or its fleet is denied.
@@ -121,6 +123,7 @@ impl Reason {
             Self::Held => "I9",
             Self::NoTenant
             | Self::NotBound
+            | Self::Rival
             | Self::Ended
             | Self::NoKey
             | Self::Policy
@@ -411,7 +414,8 @@ impl Model {
         let Some(key) = facts.keys.get(&wish.key) else { return Verdict::MustNot(Reason::NoKey) };
         let Some(keyring) = facts.keyrings.get(&key.keyring) else { return Verdict::MustNot(Reason::NoKey) };
         let Some(instance) = facts.instance_of(&wish.agent, &keyring.root) else {
-            return Verdict::MustNot(Reason::NotBound);
+            let has_rival = facts.rivals.contains(&(keyring.root, wish.agent));
+            return Verdict::MustNot(if has_rival { Reason::Rival } else { Reason::NotBound });
         };
         if let Some(denial) = facts.denial_of(&wish.agent, instance) {
             return Verdict::MustNot(Reason::Denied(denial));

@@ -65,7 +65,7 @@ impl Run {
             let verdict = self.verdict(node, &promise.release);
             match verdict {
                 Verdict::May | Verdict::MustNot(Reason::NotBound | Reason::NoKey | Reason::NoTenant) => {}
-                // A restriction that still waited has taken effect.
+                // A restriction that still waited has taken effect, or new custodians had voted for a rival.
                 Verdict::MustNot(_) | Verdict::Either(_) => {
                     self.count("versions that a restriction withholds after a disaster");
                     return Ok(());

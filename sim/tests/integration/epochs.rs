@@ -8,7 +8,7 @@ use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::fixture::Fixture;
 use keymesh_sim::node::EPOCH;
 use keymesh_sim::world::{Pause, Plan, World};
-use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
+use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare, Revocation, Subject};
 use keymesh_wire::ids::{KeyId, Nonce, RootId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
@@ -303,6 +303,67 @@ fn a_cloned_node_is_fenced_before_it_becomes_a_custodian() {
         let view = vault.fixture.world.node(machine).view().expect("running").clone();
         assert!(view.fenced.contains(&tenant));
     }
+}
+
+/// Regression test (seed 67): a key generation that had begun before the fence closed went on, and the clone attested its root.
+#[test]
+fn a_cloned_custodian_leaves_its_key_generation() {
+    let mut vault = Vault::new(4, 6);
+    let id = vault.fixture.world.node(4).id();
+    vault.fixture.world.crash(5);
+    let root = vault.fixture.propose_root(&[0, 1, 2, 3, 4, 5], 3, 1);
+    vault.fixture.world.run(3_000);
+    let twin = vault.fixture.world.clone_node(4);
+    vault.fixture.world.flip_clone(twin, &[0, 1]);
+    vault.fixture.world.run(3_000);
+    let agent = Agent::new(Instance::A2, &mut vault.fixture.world.rng);
+    vault.fixture.revoke(0, &agent);
+    vault.fixture.world.run(10_000);
+    assert!(vault.fixture.state(4).cloned.contains(&id));
+    vault.fixture.world.retire_clone(twin);
+    vault.fixture.world.start(5);
+    vault.fixture.world.run(60_000);
+    assert!(!vault.fixture.state(0).roots[&root].committees[0].attested.contains(&id));
+    assert_eq!(vault.fixture.world.violations(), [] as [String; 0]);
+}
+
+/// A long pause closes the fences only briefly.
+#[test]
+fn a_key_generation_begins_again_after_a_pause() {
+    let mut fixture = Fixture::new(4, Plan::calm(3));
+    fixture.world.crash(2);
+    let root = fixture.propose_root(&[0, 1, 2], 2, 0);
+    fixture.world.run(3_000);
+    [0, 1].into_iter().for_each(|node| fixture.world.pause(node, 70_000, Pause::Suspended));
+    fixture.world.run(71_000);
+    fixture.world.start(2);
+    fixture.await_root(root);
+}
+
+/// Seed 68: the threat model states this limit, and how to end it.
+#[test]
+fn a_reshare_can_give_a_rival_agent_enough_votes_until_it_is_revoked() {
+    let Vault { mut fixture, root, .. } = Vault::of(4, 5, 3, 0);
+    let [agent, rival] = [(); 2].map(|()| Agent::new(Instance::A2, &mut fixture.world.rng));
+    let holder = |fixture: &Fixture| Some(fixture.state(0).enrolments[&Instance::A2.name()].holder()?.agent);
+    fixture.world.cut(&[3, 4]);
+    fixture.world.run(4_000);
+    fixture.world.enrol(0, fixture.tenant, &agent, &fixture.launcher);
+    fixture.world.enrol(3, fixture.tenant, &rival, &fixture.launcher);
+    fixture.world.run(10_000);
+    fixture.world.heal();
+    assert!(fixture.converge());
+    assert_eq!(holder(&fixture), Some(agent.id()));
+
+    let sharing = reshare(&mut fixture, root, &[2, 3, 4], 2, 0);
+    await_epoch(&mut fixture, sharing, 60_000, &[2, 3, 4]);
+    assert!(fixture.converge());
+    assert_eq!(holder(&fixture), None);
+
+    let revocation = Revocation { subject: Subject::Agent(rival.id()), reason: "never enrolled".into() };
+    fixture.admin_submits(0, &Body::Revoke(revocation));
+    assert!(fixture.converge());
+    assert_eq!(holder(&fixture), Some(agent.id()));
 }
 
 /// Regression test: the core requested a wake-up after every tick, because a change that waits behind the fence was

@@ -61,7 +61,7 @@ impl InstanceReport {
             votes: claim.votes.clone(),
             bound: !claim.roots.is_empty(),
             revoked: claim.denial.is_some(),
-            state: state(claim, entry.bound, live),
+            state: state(claim, entry, live),
             roots: claim.roots.clone(),
             forks: claim.forks.clone(),
             until: claim.until,
@@ -70,8 +70,9 @@ impl InstanceReport {
     }
 }
 
-/// Describes the state of a claim. `is_taken` is true if the instance is bound to any agent.
-fn state(claim: &ClaimEntry, is_taken: bool, live: &[RootId]) -> String {
+/// Describes the state of one of an instance's claims.
+fn state(claim: &ClaimEntry, instance: &InstanceEntry, live: &[RootId]) -> String {
+    let has_rival = instance.claims.iter().any(|other| other.agent != claim.agent && other.denial.is_none());
     let others: Vec<&RootId> = live.iter().filter(|root| !claim.roots.contains(root)).collect();
     match (claim.denial, !claim.roots.is_empty()) {
         (Some(DenialStatus::Effective), _) => "revoked".to_owned(),
@@ -82,7 +83,9 @@ fn state(claim: &ClaimEntry, is_taken: bool, live: &[RootId]) -> String {
             let others: Vec<String> = others.iter().map(short).collect();
             format!("bound, not for keys of {}: enrol it again", list_words(&others))
         }
-        (None, false) if is_taken => "refused: bound to another".to_owned(),
+        (None, false) if instance.bound => "refused: bound to another".to_owned(),
+        // Both agents may have enough votes, which an entry does not show.
+        (None, false) if has_rival => "not bound: another agent claims it, too".to_owned(),
         (None, false) => "too few votes".to_owned(),
     }
 }
@@ -119,9 +122,8 @@ mod tests {
     use crate::testing::values::facts;
     use crate::text::view::Detail;
 
-    #[test]
-    fn instances() {
-        let claim = |agent: u8, denial| ClaimEntry {
+    fn claim(agent: u8, denial: Option<DenialStatus>) -> ClaimEntry {
+        ClaimEntry {
             until: None,
             agent: PrincipalId::from_bytes([agent; 32]),
             facts: facts("i-0abc"),
@@ -129,7 +131,21 @@ mod tests {
             roots: BTreeSet::from([RootId::from_bytes([2; 32])]),
             denial,
             forks: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn an_agent_with_a_rival_is_not_said_to_lack_votes() {
+        let state = |denial| {
+            let claims = [claim(11, None), claim(12, denial)].map(|one| ClaimEntry { roots: BTreeSet::new(), ..one });
+            let entry = InstanceEntry { instance: facts("i-0abc").instance, bound: false, claims: claims.into() };
+            InstanceReport::of(&entry, &[]).swap_remove(0).state
         };
+        assert_snapshot!("unbound-instances", state(None), state(Some(DenialStatus::Effective)));
+    }
+
+    #[test]
+    fn instances() {
         let claims = vec![claim(11, None), claim(12, Some(DenialStatus::Effective))];
         let entry = InstanceEntry { instance: facts("i-0abc").instance, bound: true, claims };
         let instances = InstanceReport::of(&entry, &[RootId::from_bytes([2; 32])]);

@@ -10,9 +10,10 @@
 //!   enrolling again. If it replaces another root, it also adopts those that the admins behind this decision had seen.
 //! - After a stop and start, an instance has another launch time. Votes from before and after add up.
 //! - The votes for a machine of a fleet end. It is a member for as long as enough of them last, and stays bound afterwards.
-//! - Two keys can be bound to one instance only if more custodians are dishonest than a root tolerates. The instance
-//!   then belongs to neither, until an admin revokes one of them. A revoked key keeps an instance only as long as no
-//!   other key is bound to it. The same holds for a key whose revocation was lifted.
+//! - Two keys can have enough votes for one instance if more custodians are dishonest than a root tolerates, or if the
+//!   minority that voted for the second key is a quorum of a later committee. The instance then belongs to neither, until
+//!   an admin revokes one of them. A revoked key keeps an instance only as long as no other key is bound to it. The same
+//!   holds for a key whose revocation was lifted.
 //!
 //! The first release counted only votes for the live root with the lowest id, separately for each launch time. The
 //! fields that the state digest covers still contain that result, so that nodes of all versions have the same digest.

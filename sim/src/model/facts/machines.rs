@@ -10,18 +10,21 @@ use super::fleets::end_of;
 use super::{Committee, Denial, Reading, Root, is_effective};
 use crate::model::epochs;
 
+/// An agent with enough votes, the facts of its instance, and the end of these votes.
+type ValidClaim = (PrincipalId, InstanceFacts, WallTime);
+
 impl Reading<'_, '_> {
-    /// Returns the bound instances. A binding needs votes for one agent with the same facts from more than (n + f) / 2
-    /// members of one present or past sharing of every committee. If two agents have enough votes because of Byzantine
-    /// members, neither is bound.
+    /// Returns the best valid claims on each instance, with the longest first. A claim needs votes from more than (n + f) / 2
+    /// members of one present or past sharing of every committee.
+    ///
     /// Votes for one agent with the same facts are one claim, even if their launch times differ. A claim is valid for a
     /// root's keys if the votes of that root's custodians suffice, or if those of an older root did and a proposer or
     /// endorser of this root had seen them. It ends when too few of these votes last.
-    pub(super) fn bound(
+    pub(super) fn valid_claims(
         &self,
         roots: &BTreeMap<RootId, Root>,
         denials: &BTreeMap<StatementId, Denial>,
-    ) -> BTreeMap<(RootId, String), (PrincipalId, InstanceFacts, WallTime)> {
+    ) -> BTreeMap<(RootId, String), Vec<ValidClaim>> {
         type Claim<'f> = (PrincipalId, [&'f str; 7], Option<FurtherFacts>);
         let mut claims: BTreeMap<Claim<'_>, Vec<(usize, &InstanceFacts)>> = BTreeMap::new();
         for place in self.counting("vote-enrolment") {
@@ -60,9 +63,9 @@ impl Reading<'_, '_> {
         };
         let live = || roots.iter().filter(|(_, root)| root.live);
         let made = || roots.iter().filter(|(_, root)| root.is_made);
-        let mut bound = BTreeMap::new();
+        let mut valid = BTreeMap::new();
         for (id, root) in live() {
-            let mut holding: BTreeMap<&str, Vec<(PrincipalId, InstanceFacts, WallTime)>> = BTreeMap::new();
+            let mut holding: BTreeMap<&str, Vec<ValidClaim>> = BTreeMap::new();
             for ((agent, of, _), votes) in &claims {
                 let by = |seen: &dyn Fn(usize) -> bool| -> BTreeSet<NodeId> {
                     votes.iter().filter(|(place, _)| seen(*place)).map(|(place, _)| self.log.author(*place)).collect()
@@ -95,12 +98,10 @@ impl Reading<'_, '_> {
                 let best = claims.iter().map(|(agent, ..)| rank(agent)).min();
                 claims.retain(|(agent, ..)| Some(rank(agent)) == best);
                 claims.sort_by_key(|(.., until)| std::cmp::Reverse(*until));
-                if claims.iter().all(|(agent, ..)| *agent == claims[0].0) {
-                    bound.insert((*id, instance.to_owned()), claims.swap_remove(0));
-                }
+                valid.insert((*id, instance.to_owned()), claims);
             }
         }
-        bound
+        valid
     }
 
     /// Returns the revoked instances that the admins removed from the state, at once or some time after the revocation.

@@ -390,7 +390,7 @@ fn two_of_three_votes_bind_an_instance_and_votes_for_two_agents_bind_neither() {
     for node in ["n2", "n3"] {
         pen.vote(node, &[last], "rival", "i-1", "aws/a");
     }
-    assert!(!binds(&pen, "i-1") && pen.evaluate(0, &wish) == Verdict::MustNot(Reason::NotBound));
+    assert!(!binds(&pen, "i-1") && pen.evaluate(0, &wish) == Verdict::MustNot(Reason::Rival));
 }
 
 #[test]
