@@ -91,7 +91,7 @@ impl Blocks {
             let wrong = [
                 wrong_leader(log, &before, block),
                 wrong_time(log, &before, block),
-                no_reason(log, &before, block),
+                no_reason(log, (&before, &newest), block),
                 self.omission(context, log, (&before, &newest), block, since),
             ];
             for what in wrong.into_iter().flatten() {
@@ -175,8 +175,9 @@ fn wrong_time(log: &StatementLog, before: &Settled, block: usize) -> Option<Stri
     (!is_later).then(|| "I4: time did not go on, so that no right can end".to_owned())
 }
 
-/// Returns an error if a block makes nothing final except votes, raises no level and ends no right.
-fn no_reason(log: &StatementLog, before: &Settled, block: usize) -> Option<String> {
+/// Returns an error if a block makes nothing final except votes, completes no waiting proposal, raises no level and ends no
+/// right.
+fn no_reason(log: &StatementLog, (before, after): (&Settled, &Settled), block: usize) -> Option<String> {
     let (last, time) = (before.time_after(None), log.at(block).time());
     let ends = |end: WallTime| end > last && end <= time;
     let ends_signature = |proposal: Option<usize>, place: usize| {
@@ -191,7 +192,8 @@ fn no_reason(log: &StatementLog, before: &Settled, block: usize) -> Option<Strin
         _ => ends_signature(Some(place), place),
     };
     let raises = matches!(log.body(block), Some(Body::Block(word)) if matches!(word.act, BlockMessage::Raise { .. }));
-    let mut new = log.ancestors(block).places().filter(|place| !before.finals.has(*place));
+    let completed = after.effect.keys().copied().filter(|place| !before.effect.contains_key(place));
+    let mut new = log.ancestors(block).places().filter(|place| !before.finals.has(*place)).chain(completed);
     let has_reason =
         raises || new.any(|place| !log.body(place).is_some_and(Body::is_block_vote)) || (0..log.len()).any(is_end);
     (!has_reason).then(|| "I3: the voters agreed on nothing".to_owned())
