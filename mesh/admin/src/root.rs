@@ -79,8 +79,10 @@ pub fn create(
         layout,
     };
     if let Some(known) = equal_root(&changes.held.document, &body) {
+        ensure_unfenced(tenant, &names, unattested(&tenant.roots[&known]))?;
         return Ok(Plan::done(report(known, &changes.held, warnings).outcome(SentReport::default())));
     }
+    ensure_unfenced(tenant, &names, specs.iter().flat_map(|spec| &spec.members))?;
     let mut impact = Vec::new();
     if is_suggested {
         suggestion::ensure_first(&changes.held.document, &body)?;
@@ -117,12 +119,34 @@ fn resolved_layout(
     texts: &[CommitteeText],
 ) -> Result<(Vec<CommitteeSpec>, Vec<Committee>), AdminError> {
     let specs = texts.iter().map(|text| text.resolve(tenant, names)).collect::<Result<Vec<_>, _>>()?;
-    let committees: Vec<Committee> =
-        specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
+    let committees: Vec<Committee> = specs.iter().map(|spec| Committee::in_tenant(spec, tenant, names)).collect();
     if !specs.is_empty() {
         layout::check(&specs, &committees, &tenant.accepted_providers)?;
     }
     Ok((specs, committees))
+}
+
+/// Returns the custodians that still have to attest a root's key generation.
+fn unattested(root: &Root) -> impl Iterator<Item = &NodeId> {
+    let unfinished = root.committees.iter().filter(|committee| committee.public.is_none());
+    unfinished.flat_map(|committee| committee.spec.members.iter().filter(|node| !committee.attested.contains(node)))
+}
+
+/// Returns an error if two machines used the identity of one of the `awaited` custodians of a new root.
+fn ensure_unfenced<'n>(
+    tenant: &TenantState,
+    names: &Names,
+    awaited: impl Iterator<Item = &'n NodeId>,
+) -> Result<(), AdminError> {
+    let fenced: BTreeSet<&NodeId> = awaited.filter(|node| tenant.cloned.contains(node)).collect();
+    if fenced.is_empty() {
+        return Ok(());
+    }
+    let fenced = list_words(&names.sorted(fenced));
+    Err(AdminError::usage(format!(
+        "{fenced} cannot help to create a root, because two machines used the same identity"
+    ))
+    .hint(format!("name a committee without {fenced}")))
 }
 
 /// What `keymesh root create` adds to the JSON of its statement.

@@ -78,6 +78,30 @@ impl RestoredBackup {
         self.mesh.net.wait_epoch(tenant, asked, self.epoch.into(), exempt, TIMEOUT)?;
         Ok(())
     }
+
+    /// Checks that no command counts on the fenced custodian, although it runs. This refreshes the shares.
+    fn check_reports_of_the_fence(&mut self) -> Result<(), TestnetError> {
+        self.epoch += 1;
+        let (net, tenant) = (&self.mesh.net, self.mesh.tenant()?);
+        let says = |command: &[&str], expected: &str| {
+            let answer = net.cli_at(tenant.admins[0], &net.all()).with(["--tenant", &tenant.id]).run(command)?;
+            let said = format!("{}{}", answer.printed().value, answer.stderr);
+            promised!(said.contains(expected), "`keymesh {}` did not say `{expected}`: {said}", command.join(" "));
+            Ok::<_, TestnetError>(())
+        };
+        let (committee, refusal) = (format!("3 of aws-1 aws-2 {OLD} azure-1 own-1"), format!("without {OLD}"));
+        says(&["root", "create", "--committee", &committee], &refusal)?;
+        says(&["root", "replace", "--to", &committee], &refusal)?;
+        says(&["root", "status"], r#""releases":1"#)?;
+        says(&["root", "refresh", "--wait=20s"], &format!("replace {OLD} with `keymesh root reshare"))?;
+        says(&["root", "repair"], r#""fenced":true"#)?;
+        let two = [net.at("aws-1"), net.at("aws-2")];
+        net.stop(&two, TIMEOUT);
+        says(&["why", &self.mesh.instance()?.subject, &self.vault], &format!("used their identity: {OLD}"))?;
+        net.start(&two)?;
+        net.wait_connected(&net.others(self.old()), TIMEOUT)?;
+        Ok(())
+    }
 }
 
 const MESH: Step<RestoredBackup> = Step {
@@ -279,6 +303,7 @@ const ELSEWHERE: Step<RestoredBackup> = Step {
         if let Some(mut clone) = scenario.clone.take() {
             clone.kill();
         }
+        scenario.check_reports_of_the_fence()?;
         scenario.epoch += 1;
         let net = &scenario.mesh.net;
         let tenant = scenario.mesh.tenant()?;

@@ -94,7 +94,7 @@ fn epoch_progress(
     now: WallTime,
 ) -> EpochProgress {
     let before = &committee.spec;
-    let layout = |spec| Committee::of(spec, &tenant.nodes, |node| names.name(node));
+    let layout = |spec| Committee::in_tenant(spec, tenant, names);
     let since = committee.since.or_else(|| document.graph().get(&sharing.root.into()).map(CheckedStatement::time));
     let requests = EpochRequests::evaluate(document, tenant, committee, log, since, MIN_AGE, now);
     let offered = |change: &StatementId| -> Vec<NodeId> {
@@ -223,7 +223,7 @@ fn missing_voters(document: &Document, tenant: &TenantState, names: &Names) -> O
         let voted = names.list(remaining.clone().filter(|member| votes.latest_ballot(**member).is_some()));
         let waits =
             WaitingFor::at(ResharingStep::Votes, &names.list(remaining), |name| voted.contains(name), votes.quorum())?;
-        let layout = Committee::of(voters, &tenant.nodes, |node| names.name(node));
+        let layout = Committee::in_tenant(voters, tenant, names);
         // Before the first vote, nothing shows which of them are away.
         (!waits.have.is_empty() && !waits.missing.is_empty()).then(|| {
             with_options(waits.report(&layout), tenant, |root, place| {

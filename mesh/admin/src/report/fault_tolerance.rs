@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
-use super::layout::Committee;
+use super::layout::{Committee, Member};
 use crate::text::format::{count, indent, list_words};
 use crate::text::table::Table;
 
@@ -49,13 +49,16 @@ impl FaultMargins {
     }
 }
 
-/// Returns the number of custodians that cannot contribute, because the tenant is no longer placed on them.
+/// Returns the number of custodians that cannot contribute, because they are fenced or the tenant is no longer placed on them.
 pub fn lost(committee: &Committee) -> usize {
-    committee.members.iter().filter(|member| !member.placed).count()
+    committee.members.iter().filter(|member| !member.can_contribute()).count()
 }
 
 /// Describes the fault tolerance in one line, for a status. `silent` custodians do not answer.
 pub fn line(committee: &Committee, silent: &[String]) -> String {
+    // Starting the others would not help.
+    let usable = committee.members.iter().filter(|member| member.can_contribute());
+    let silent: Vec<String> = usable.map(|member| member.name.clone()).filter(|name| silent.contains(name)).collect();
     let away = lost(committee) + silent.len();
     let able = committee.members.len().saturating_sub(away);
     let needed = committee.quorum().to_open();
@@ -65,7 +68,7 @@ pub fn line(committee: &Committee, silent: &[String]) -> String {
              end; start {}",
             able,
             committee.members.len(),
-            list_words(silent)
+            list_words(&silent)
         );
     }
     let FaultMargins { releases, enrolment, changes, .. } = FaultMargins::of(committee, away);
@@ -74,10 +77,15 @@ pub fn line(committee: &Committee, silent: &[String]) -> String {
     if end == 0 {
         return format!("of {} custodians, too few are left to open the root", committee.members.len());
     }
-    let of = match silent {
-        [] => format!("of {} custodians", committee.members.len()),
-        silent => {
-            format!("{} of {} custodians answer, not {}; of these", able, committee.members.len(), list_words(silent))
+    let all = committee.members.len();
+    let of = match (silent.is_empty(), lost(committee)) {
+        (true, 0) => format!("of {all} custodians"),
+        (false, 0) => format!("{able} of {all} custodians answer, not {}; of these", list_words(&silent)),
+        _ => {
+            let is_away = |member: &&Member| !member.can_contribute() || silent.contains(&member.name);
+            let away: Vec<String> =
+                committee.members.iter().filter(is_away).map(|member| member.name.clone()).collect();
+            format!("{able} of {all} custodians can contribute, not {}; of these", list_words(&away))
         }
     };
     let margin = |needed: usize, spare: usize, stops: &str, stopped: &str| match able >= needed {
@@ -138,7 +146,8 @@ fn provider_words(committees: &[Committee]) -> Vec<String> {
     for provider in providers {
         let stops = |needed: fn(Quorum) -> usize| {
             committees.iter().any(|committee| {
-                let left = committee.members.iter().filter(|member| member.placed && member.provider != provider);
+                let left =
+                    committee.members.iter().filter(|member| member.can_contribute() && member.provider != provider);
                 left.count() < needed(committee.quorum())
             })
         };
@@ -258,6 +267,15 @@ mod tests {
         );
         layout.members[1].placed = false;
         assert_snapshot!("lost-root", line(&layout, &[]));
+    }
+
+    #[test]
+    fn a_fenced_custodian_counts_once_and_starting_it_is_not_advised() {
+        let mut layout = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, 1);
+        layout.members[2].fenced = true;
+        let silent = |names: &[&str]| line(&layout, &names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
+        assert_eq!(silent(&[]), silent(&["n3"]));
+        assert_snapshot!("fenced-custodian", silent(&[]), silent(&["n1"]), silent(&["n1", "n2", "n3"]));
     }
 
     #[test]

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_with_a_rival_is_not_said_to_lack_votes() {
+    fn rival_agents_have_their_own_state() {
         let state = |denial| {
             let claims = [claim(11, None), claim(12, denial)].map(|one| ClaimEntry { roots: BTreeSet::new(), ..one });
             let entry = InstanceEntry { instance: facts("i-0abc").instance, bound: false, claims: claims.into() };

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::words;
 use keymesh_wire::body::{CommitteeSpec, Placement};
 use keymesh_wire::ids::NodeId;
@@ -16,6 +17,7 @@ use keymesh_wire::quorum::{ImpossibleCommittee, Quorum};
 use super::fault_tolerance::SMALLEST;
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
+use crate::text::names::Names;
 
 /// The reason why a layout is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,9 +136,16 @@ pub struct Member {
     pub own: bool,
     /// True if the tenant is still placed on it. The share of a displaced custodian cannot be used.
     pub placed: bool,
+    /// True if two machines used its identity.
+    pub fenced: bool,
 }
 
 impl Member {
+    /// Returns true if the custodian can use its share and vote, provided that it runs.
+    pub fn can_contribute(&self) -> bool {
+        self.placed && !self.fenced
+    }
+
     /// Returns true if the provider can read what the custodian stores.
     pub fn is_exposed_to(&self, provider: &str) -> bool {
         !self.own && self.provider == provider
@@ -144,8 +153,17 @@ impl Member {
 }
 
 impl Committee {
-    /// Creates a committee from its proposal and the tenant's records of its members.
-    pub fn of(spec: &CommitteeSpec, nodes: &BTreeMap<NodeId, Placement>, name: impl Fn(&NodeId) -> String) -> Self {
+    /// Creates a committee from its proposal and the tenant's records of its members. Only a whole state shows which of them are
+    /// fenced.
+    pub fn in_tenant(spec: &CommitteeSpec, tenant: &PartialState, names: &Names) -> Self {
+        let mut committee = Self::of(spec, tenant.nodes(), |node| names.name(node));
+        for member in &mut committee.members {
+            member.fenced = tenant.whole().is_some_and(|whole| whole.cloned.contains(&member.node));
+        }
+        committee
+    }
+
+    fn of(spec: &CommitteeSpec, nodes: &BTreeMap<NodeId, Placement>, name: impl Fn(&NodeId) -> String) -> Self {
         let member = |node: &NodeId| {
             let facts = nodes.get(node);
             let unknown = || "unknown".to_owned();
@@ -156,6 +174,7 @@ impl Committee {
                 provider: facts.map_or_else(unknown, |facts| facts.provider.clone()),
                 own: facts.is_some_and(|facts| facts.own),
                 placed: facts.is_some(),
+                fenced: false,
             }
         };
         Self {

@@ -132,7 +132,7 @@ impl RootStatus {
             RootReport {
                 root: root.id,
                 live: root.live,
-                problem: Some(tenant.root_state(root, |node| silent.contains(node)))
+                problem: Some(tenant.root_state(root, |node| silent.contains(node) || tenant.cloned.contains(node)))
                     .filter(|state| root.live && *state != RootState::Open),
                 decisions: RootDecisions::of(root),
                 public_hash: hash_of(root),
@@ -219,7 +219,7 @@ fn refused(document: &Document, tenant: &TenantState, names: &Names) -> Vec<Refu
             continue;
         }
         if let Some(Body::ProposeRoot(spec)) = statement.body() {
-            let committee = |spec| Committee::of(spec, &tenant.nodes, |node| names.name(node));
+            let committee = |spec| Committee::in_tenant(spec, tenant, names);
             let committees: Vec<Committee> = spec.committees.iter().map(committee).collect();
             let reason = match layout::check(&spec.committees, &committees, &tenant.accepted_providers) {
                 Err(error) => error.to_string(),
@@ -248,10 +248,17 @@ impl Render for RootStatus {
             lines.extend(root.lines(has_others.then_some(root.root)).map(|line| format!("  {line}")));
         }
         for node in &self.fenced {
+            let has_seat = |root: &RootReport| root.live && root.committees.iter().any(|of| of.members.contains(node));
+            let advice = if self.roots.iter().any(has_seat) { "; replace it with `keymesh root reshare`" } else { "" };
             lines.push(format!(
-                "{node} is FENCED: two machines used its identity. It no longer acts as a custodian; replace it with \
-                 `keymesh root reshare`"
+                "{node} is FENCED: two machines used its identity. It no longer acts as a custodian{advice}"
             ));
+            lines.extend(self.roots.iter().filter(|root| root.awaits_attestation(node)).map(|root| {
+                format!(
+                    "  root {} cannot be created without it; use a root with other custodians",
+                    ids.show(&root.root)
+                )
+            }));
         }
         for node in &self.outdated {
             lines.push(format!(
@@ -272,6 +279,10 @@ impl Render for RootStatus {
 }
 
 impl RootReport {
+    fn awaits_attestation(&self, node: &String) -> bool {
+        self.public_hash.is_none() && self.committees.iter().any(|committee| committee.missing.contains(node))
+    }
+
     fn state(&self) -> String {
         // No one erases a lost root.
         let retired = self.decisions.retired && self.problem != Some(RootState::Lost);
@@ -397,7 +408,7 @@ mod tests {
     use crate::report::epoch_progress::tests::refresh;
     use crate::report::hardware_terms::tests::term;
     use crate::report::recovery_sets::tests::tested;
-    use crate::testing::golden::assert_matches;
+    use crate::testing::golden::{assert_matches, summary};
     use crate::testing::reports::committee;
     use crate::testing::values::before;
 
@@ -485,5 +496,11 @@ mod tests {
         let committee = &mut status.roots[0].committees[0];
         (committee.missing, committee.silent) = (std::mem::take(&mut committee.attested), vec!["n2".into()]);
         assert!(committee.notes(false, "")[0].starts_with("n2 did not answer"), "it holds up the others");
+
+        status.fenced = vec!["n2".into()];
+        status.roots[0].live = false;
+        let text = summary(&status);
+        let advice: Vec<&str> = text.lines().skip_while(|line| !line.contains("FENCED")).take(2).collect();
+        assert_snapshot!("root-awaits-fenced-custodian", advice.join("\n"));
     }
 }

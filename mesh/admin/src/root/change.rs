@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use keymesh_advisor::root_options;
+use keymesh_mesh::resharing::requests::unconfirmed_members;
 use keymesh_mesh::state::tenant::{Root, RootCommittee, Weakening};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
@@ -78,8 +79,7 @@ fn move_shares(env: &Env, which: &Selection, to: &CommitteeText) -> Result<Plan,
     let root = &tenant.roots[&sharing.root];
     let spec = tenant.with_matched_successors(root, sharing.committee, to.resolve(tenant, &names)?);
     let specs = specs_after(root, sharing.committee, &spec);
-    let committees: Vec<Committee> =
-        specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
+    let committees: Vec<Committee> = specs.iter().map(|spec| Committee::in_tenant(spec, tenant, &names)).collect();
     layout::check(&specs, &committees, &tenant.accepted_providers)?;
     let mut warnings = super::warnings(&committees);
     let phrase = committees[usize::from(sharing.committee)].phrase();
@@ -264,16 +264,20 @@ pub(super) fn wait(
                 let lacking = list_words(&names.list(&lacking));
                 let why = "The secrets come from the former custodians, which must keep running until then, or from recovery \
                            holders who have shares of them";
-                (format!("{lacking} cannot open the keys that are protected against quantum computers"), why.to_owned())
+                // A former member of another committee also waits for the secrets of that seat.
+                let others = match changed.is_some_and(|root| root.committees.len() > 1) {
+                    true => ". If another committee of this root is lost, recover that one, too",
+                    false => "",
+                };
+                (
+                    format!("{lacking} cannot open the keys that are protected against quantum computers"),
+                    format!("{why}{others}"),
+                )
             }
             Some(committee) => {
-                let members = committee.spec.members.iter();
-                let missing = list_words(&names.list(members.filter(|member| !committee.holders.contains(*member))));
                 let held = format!("{} of {}", committee.holders.len(), committee.spec.members.len());
-                let why = format!(
-                    "It waits for {missing} to take the new share, which happens automatically once {missing} runs. \
-                     Until then, the others also keep their old shares"
-                );
+                let options = root_options::of(tenant, &tenant.roots[&sharing.root], sharing.committee.into());
+                let why = root_options::add(&explain_missing_shares(tenant, committee, &names), &options);
                 (format!("epoch {} is agreed on; {held} custodians have their shares", committee.epoch), why)
             }
             None => {
@@ -295,6 +299,24 @@ pub(super) fn wait(
         }
         env.platform.sleep(Duration::from_millis(100));
     }
+}
+
+/// Explains why some custodians do not have their shares of the present epoch.
+fn explain_missing_shares(tenant: &TenantState, committee: &RootCommittee, names: &Names) -> String {
+    let awaited = unconfirmed_members(tenant, committee);
+    let missing = committee.spec.members.iter().filter(|member| !committee.holders.contains(*member));
+    let inactive = names.list(missing.filter(|member| !awaited.contains(*member)));
+    if !inactive.is_empty() {
+        return format!(
+            "Custodians take no share if they are fenced or have left the tenant; replace {} with `keymesh root reshare`",
+            list_words(&inactive)
+        );
+    }
+    let awaited = list_words(&names.sorted(&awaited));
+    format!(
+        "It waits for {awaited} to take the new share, which happens automatically once {awaited} runs. Until then, the \
+         others also keep their old shares"
+    )
 }
 
 #[cfg(test)]

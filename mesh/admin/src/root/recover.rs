@@ -200,8 +200,7 @@ fn proposals(
             }
         });
     }
-    let committees: Vec<Committee> =
-        specs.iter().map(|spec| Committee::of(spec, &tenant.nodes, |node| names.name(node))).collect();
+    let committees: Vec<Committee> = specs.iter().map(|spec| Committee::in_tenant(spec, tenant, &names)).collect();
     layout::check(&specs, &committees, &tenant.accepted_providers)?;
     Ok((proposals, warnings(&committees)))
 }

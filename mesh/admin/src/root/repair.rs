@@ -28,6 +28,8 @@ struct ShareReports {
     lacking: Vec<(NodeId, EpochRef)>,
     /// Custodians that did not answer.
     silent: BTreeSet<NodeId>,
+    /// Custodians that get no shares, because two machines used their identity.
+    fenced: BTreeSet<NodeId>,
 }
 
 /// Shows which custodians lack their shares. With `wait`, waits until none does.
@@ -56,8 +58,13 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RepairReport, AdminErro
                     env.waiting(&text);
                 }
                 if env.platform.since(started) >= within {
-                    let hint = "a threshold of the other custodians has to run and have its shares; the log of the one \
-                                that lacks its share names dishonest helpers";
+                    let hint = match report.lacking.iter().all(|share| share.fenced) {
+                        true => "`keymesh root status` shows the custodians of each root",
+                        false => {
+                            "a threshold of the other custodians has to run and have its shares; the log of the one that \
+                             lacks its share names dishonest helpers"
+                        }
+                    };
                     return Err(AdminError::timed_out(text, within).hint(hint));
                 }
                 last_text = text;
@@ -71,7 +78,7 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RepairReport, AdminErro
 /// Collects the nodes' reports on missing shares for the custodians that have to keep theirs. A custodian without
 /// a report has lost the tenant's data, so it lacks its share, too.
 fn collect_reports(tenant: &TenantState, lacking: &BTreeMap<NodeId, Option<Vec<EpochRef>>>) -> ShareReports {
-    let mut reports = ShareReports::default();
+    let mut reports = ShareReports { fenced: tenant.cloned.clone(), ..ShareReports::default() };
     for root in tenant.kept_roots() {
         for (place, committee) in (0u8..).zip(&root.committees) {
             for member in &committee.spec.members {
@@ -111,6 +118,8 @@ struct MissingShare {
     /// Counted from 1.
     committee: u8,
     epoch: u32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    fenced: bool,
 }
 
 impl RepairReport {
@@ -120,6 +129,7 @@ impl RepairReport {
             root: of.root,
             committee: of.committee + 1,
             epoch: of.epoch,
+            fenced: reports.fenced.contains(node),
         };
         Self {
             lacking: reports.lacking.iter().map(missing).collect(),
@@ -129,11 +139,12 @@ impl RepairReport {
     }
 
     fn describe(&self) -> String {
-        let missing = |MissingShare { node, root, committee, epoch }: &MissingShare| {
-            format!(
-                "{node} lacks its share of epoch {epoch} of root {root}, committee {committee}; it is requesting it \
-                 from the others"
-            )
+        let missing = |MissingShare { node, root, committee, epoch, fenced }: &MissingShare| {
+            let next = match fenced {
+                true => "it gets none, because two machines used its identity. Replace it with `keymesh node replace`",
+                false => "it is requesting it from the others",
+            };
+            format!("{node} lacks its share of epoch {epoch} of root {root}, committee {committee}; {next}")
         };
         let mut lines: Vec<String> = self.lacking.iter().map(missing).collect();
         if lines.is_empty() {
@@ -162,7 +173,8 @@ mod tests {
         let (n2, n3) = (NodeId::from_bytes([2; 32]), NodeId::from_bytes([3; 32]));
         let names = Names::default().with(n2, "n2".into()).with(n3, "n3".into());
         let share = EpochRef { root: RootId::from_bytes([2; 32]), committee: 0, epoch: 2 };
-        let reports = ShareReports { lacking: vec![(n2, share)], silent: BTreeSet::from([n3]) };
+        let reports =
+            ShareReports { lacking: vec![(n2, share)], silent: BTreeSet::from([n3]), fenced: BTreeSet::new() };
         assert_matches("root-repair", &RepairReport::of(&reports, &names, None));
         let waited = Some(Duration::from_millis(1500));
         assert_matches("root-repair-wait", &RepairReport::of(&ShareReports::default(), &names, waited));

@@ -20,7 +20,8 @@ use crate::text::natural_order::natural_key;
 
 /// Returns the planner's committee for the tenant's nodes.
 pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {
-    let mut nodes: Vec<&Placement> = tenant.nodes.values().filter(|at| !tenant.lost.contains(&at.node)).collect();
+    let can_act = |at: &&Placement| !tenant.lost.contains(&at.node) && !tenant.cloned.contains(&at.node);
+    let mut nodes: Vec<&Placement> = tenant.nodes.values().filter(can_act).collect();
     nodes.sort_by_cached_key(|at| natural_key(names.name(&at.node)));
     let spec = committee_among(&nodes, &tenant.accepted_providers).ok_or_else(|| no_layout(tenant, &nodes))?;
     let nodes = spec.members.iter().map(ToString::to_string).collect();

@@ -16,7 +16,7 @@ use keymesh_admin::text::view::{Detail, View};
 const COLUMNS: usize = 80;
 const LINES: usize = 24;
 
-fn summary(report: &impl Render) -> String {
+pub fn summary(report: &impl Render) -> String {
     report.text(&View { width: Some(COLUMNS), detail: Detail::Summary })
 }
 

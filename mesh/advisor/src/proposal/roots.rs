@@ -1,5 +1,7 @@
 //! Proposals about roots: their custodians, recovery holders and successors.
 
+use std::collections::BTreeSet;
+
 use data_encoding::HEXLOWER;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::providers_that_open_alone;
@@ -30,6 +32,16 @@ impl Details {
             .collect();
         self.json.insert("committees".to_owned(), committees.into());
         self.lone_providers(spec.committees.iter(), tenant);
+        let members = spec.committees.iter().flat_map(|committee| &committee.members);
+        let fenced: BTreeSet<NodeId> = members.filter(|node| tenant.cloned.contains(node)).copied().collect();
+        if !fenced.is_empty() && !tenant.roots.contains_key(&root) {
+            let who = names.sorted(&fenced).join(", ");
+            self.warning(
+                "fenced_custodians",
+                &fenced,
+                format!("the root cannot be created with {who}; propose another"),
+            );
+        }
         if !spec.hardware.is_empty() {
             let each = spec.hardware.iter().map(|term| format!("{} {}", term.name, HEXLOWER.encode(&term.key)));
             self.fact_as("hardware_terms", &spec.hardware, each.collect::<Vec<_>>().join(", "));

@@ -1,6 +1,9 @@
+use keymesh_wire::body::RootSpec;
+
 use super::facts::text_of;
 use super::policy::difference;
 use super::*;
+use crate::test_tenant::{TestTenant, folded};
 
 #[test]
 fn voters_of_the_mesh_are_shown_next_to_the_present_ones() {
@@ -13,6 +16,23 @@ fn voters_of_the_mesh_are_shown_next_to_the_present_ones() {
         ["voters:".to_owned(), format!("  - n1 ({first})"), format!("  + v2 ({second})")]
     );
     assert_eq!(details.json["voters"], json!({"before": [first], "after": [second]}));
+}
+
+#[test]
+fn a_new_root_with_a_fenced_custodian_has_a_warning() {
+    let mut tenant = folded(&TestTenant::new().tenant).tenant().expect("a tenant").clone();
+    let root = tenant.live_root().expect("a root");
+    let (present, spec) = (root.id, RootSpec::from(root.specs()));
+    let warned = |root, tenant: &TenantState| {
+        let mut details = Details::default();
+        details.new_root(root, &spec, tenant, &Names::default());
+        details.json.remove("fenced_custodians")
+    };
+    let (new, node) = (RootId::from_bytes([7; 32]), spec.committees[0].members[0]);
+    assert_eq!(warned(new, &tenant), None);
+    tenant.cloned.insert(node);
+    assert_eq!(warned(new, &tenant), Some(json!([node])));
+    assert_eq!(warned(present, &tenant), None, "it was created before the fence");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::conditions::list::{NO_HARDWARE_TERM, NO_LEASE};
-use keymesh_advisor::conditions::{self, Finding, Surroundings};
+use keymesh_advisor::conditions::{self, Finding, Hindrance, Surroundings};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::summary::SummaryQuery;
 use keymesh_mesh::state::tenant::Root;
@@ -96,10 +96,10 @@ impl<'n> Service<'n> {
         let lacking = without_ciphertexts(env, part, &needs)?;
         let (tenant, outage) = (part.tenant(), self.evaluate(part.tenant(), &needs, &lacking, hardware));
         let committees = tenant.roots().get(&needs.root).into_iter().flat_map(|root| &root.committees);
-        // Only the document shows whether the custodians that have left are lost.
-        if outage.is_some()
-            && committees.flat_map(|one| &one.spec.members).any(|node| !tenant.nodes().contains_key(node))
-        {
+        // Only the document shows whether the custodians that have left are lost, and whether a fence is permanent.
+        let is_unclear =
+            |node| !tenant.nodes().contains_key(node) || self.around.hindered.get(node) == Some(&Hindrance::Fenced);
+        if outage.is_some() && committees.flat_map(|one| &one.spec.members).any(is_unclear) {
             excerpts::whole(tenant)?;
         }
         Ok(outage)

@@ -96,7 +96,7 @@ pub fn epochs(document: &Document, root: &Root, tenant: &TenantState, names: &Na
             .iter()
             .map(|past| Older {
                 number: past.epoch,
-                committee: Committee::of(&past.spec, &tenant.nodes, |node| names.name(node)),
+                committee: Committee::in_tenant(&past.spec, tenant, names),
                 erased: names.sorted(&past.erased),
                 closes: past.spec.quorum().to_close(),
             })
