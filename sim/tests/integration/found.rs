@@ -281,7 +281,8 @@ fn two_pairs_of_voters_that_start_at_different_times_agree_on_a_block() {
         let principal = Signer::new("eve", &mut fixture.world.rng).identity.principal();
         let role = RoleGrant { principal, name: "eve".into(), role: Role::Auditor, scope: Scope::Tenant };
         fixture.admins_submit(early, &Body::Grant(role));
-        fixture.world.run(90_000);
+        // After a lead of 110 seconds or less, the pairs also meet without announcements.
+        fixture.world.run(160_000);
         [late, also_late].into_iter().for_each(|node| fixture.world.start(node));
         let tenant = fixture.tenant;
         let has_role = |world: &World| {
