@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use keymesh::config::{Addresses, Config, TenantCreators};
+use keymesh::disk::error::DiskError;
 use keymesh::disk::lock::DirLock;
 use keymesh::keyfile::{self, KeyKind};
 use keymesh::runtime::{Running, RuntimeError};
@@ -113,7 +114,13 @@ impl Mesh {
 
     /// Starts a node in this process with any configuration.
     pub fn open(&self, config: Config) -> Result<Running, RuntimeError> {
-        self.runtime.block_on(Running::open_and_start(config))
+        eventually("the store of a stopped node", || {
+            match self.runtime.block_on(Running::open_and_start(config.clone())) {
+                // Its lock can outlast the directory's, for example in a process that another test is starting.
+                Err(RuntimeError::Disk(DiskError::Locked { path, .. })) if path.ends_with("store.redb") => None,
+                opened => Some(opened),
+            }
+        })
     }
 
     /// Returns the state of a node that runs in this process.

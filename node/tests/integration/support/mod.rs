@@ -17,6 +17,7 @@ use keymesh_client::client::{Client, Trust};
 use keymesh_testnet::wait;
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, MeshGenesis, Person};
+use keymesh_wire::error::Code;
 use keymesh_wire::ids::{BlobHash, MeshId, Nonce};
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::sign::Identity;
@@ -74,7 +75,11 @@ pub fn connect(door: SocketAddr, trust: &Trust) -> Client {
 }
 
 pub fn submit(door: SocketAddr, trust: &Trust, statements: Vec<Vec<u8>>, blobs: Vec<Vec<u8>>) -> Submitted {
-    connect(door, trust).post_json("/v1/statements", &Submit { statements, blobs }).expect("submitted")
+    let request = Submit { statements, blobs };
+    eventually("a node that is not busy", || match connect(door, trust).post_json("/v1/statements", &request) {
+        Err(error) if error.code() == Some(Code::Unavailable) => None,
+        answer => Some(answer.expect("submitted")),
+    })
 }
 
 /// The limit for everything that a node does, far longer than it takes.
