@@ -227,7 +227,12 @@ fn warnings(committees: &[Committee]) -> Vec<String> {
         format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
     });
     let alone = layout::providers_that_open_alone(committees);
+    let fenced = committees.iter().flat_map(|committee| &committee.members).filter(|member| member.fenced);
+    let fenced = Vec::from_iter(fenced.map(|member| member.name.clone()).collect::<BTreeSet<_>>());
     [
+        (!fenced.is_empty()).then(|| {
+            format!("{} cannot use a share, because two machines used the same identity", list_words(&fenced))
+        }),
         (!alone.is_empty()).then(|| format!("{} could open the root alone", list_words(&alone))),
         say(layout::zones_that_stop_opening(committees), "stops every release that needs the custodians"),
         say(layout::zones_that_stop_enrolment(committees), "stops new instances from being bound to their keys"),
@@ -323,6 +328,18 @@ mod tests {
         let (statement, author) = (StatementId::from_bytes([5; 32]), key_of("ann").principal());
         tenant.pending.push(Pending { statement, kind: "propose-root", author, persons: vec![author], required: 2 });
         assert!(is_root_requested(&tenant));
+    }
+
+    #[test]
+    fn new_committees_with_a_fenced_custodian_have_one_warning_about_it() {
+        let mut fenced = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        let about_fences = |committees: &[Committee]| {
+            warnings(committees).into_iter().filter(|warning| warning.contains("identity")).collect::<Vec<_>>()
+        };
+        assert!(about_fences(std::slice::from_ref(&fenced)).is_empty());
+        fenced.members[1].fenced = true;
+        let expected = "n2 cannot use a share, because two machines used the same identity";
+        assert_eq!(about_fences(&[fenced.clone(), fenced]), [expected]);
     }
 
     #[test]

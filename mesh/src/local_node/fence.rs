@@ -251,8 +251,8 @@ fn replaced(document: &Document) -> String {
 fn behind(document: &Document) -> String {
     format!(
         "peers have statements of this node for {} that it lacked: {OLD_DISK}; it \
-         contributes nothing until it has received them, which takes a moment; if another machine runs with its key, stop \
-         that machine",
+         contributes nothing until it has received them, which usually takes a moment; if another machine runs with its \
+         key, stop that machine",
         name_of(document)
     )
 }

@@ -97,10 +97,21 @@ impl RestoredBackup {
         says(&["root", "repair"], r#""fenced":true"#)?;
         let two = [net.at("aws-1"), net.at("aws-2")];
         net.stop(&two, TIMEOUT);
-        says(&["why", &self.mesh.instance()?.subject, &self.vault], &format!("used their identity: {OLD}"))?;
+        let (machine, cloned) = (&self.mesh.instance()?.subject, format!("used their identity: {OLD}"));
+        says(&["why", machine, &self.vault], &cloned)?;
+        let text = self.mesh.text_as_admin(&["root", "status"])?;
+        promised!(text.contains("fenced ones do not count"), "three custodians answer, and one is fenced: {text}");
         net.start(&two)?;
-        net.wait_connected(&net.others(self.old()), TIMEOUT)?;
-        Ok(())
+        let others = net.others(self.old());
+        net.wait_connected(&others, TIMEOUT)?;
+        let place = |options: &[&str]| {
+            others.iter().try_for_each(|node| {
+                self.mesh.run_as_admin(&[&["tenant", "place", net.nodes[*node].place.name], options].concat()).map(drop)
+            })
+        };
+        place(&["--no-lease"])?;
+        says(&["why", machine, &self.disks], &cloned)?;
+        place(&[])
     }
 }
 

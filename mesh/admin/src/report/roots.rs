@@ -291,7 +291,11 @@ impl RootReport {
             Some(RootState::Lost) => "LOST with its custodians, because it has no recovery holders with shares",
             Some(RootState::Recoverable) => "CLOSED until its recovery holders recover it",
             Some(RootState::Frozen) => "FROZEN",
-            Some(RootState::ShortOfCustodians) => return format!("{usual}, but too few custodians answer"),
+            Some(RootState::ShortOfCustodians) => {
+                let mut members = self.committees.iter().flat_map(|committee| &committee.layout.members);
+                let fenced = if members.any(|member| member.fenced) { " (fenced ones do not count)" } else { "" };
+                return format!("{usual}, but too few custodians answer{fenced}");
+            }
             _ => return usual,
         };
         if self.decisions.replaced_by.is_some() { format!("{usual}; {problem}") } else { problem.to_owned() }

@@ -32,15 +32,9 @@ impl Details {
             .collect();
         self.json.insert("committees".to_owned(), committees.into());
         self.lone_providers(spec.committees.iter(), tenant);
-        let members = spec.committees.iter().flat_map(|committee| &committee.members);
-        let fenced: BTreeSet<NodeId> = members.filter(|node| tenant.cloned.contains(node)).copied().collect();
-        if !fenced.is_empty() && !tenant.roots.contains_key(&root) {
-            let who = names.sorted(&fenced).join(", ");
-            self.warning(
-                "fenced_custodians",
-                &fenced,
-                format!("the root cannot be created with {who}; propose another"),
-            );
+        if !tenant.roots.contains_key(&root) {
+            let harm = |who| format!("the root cannot be created with {who}; propose another");
+            self.fenced_custodians(&spec.committees, tenant, names, harm);
         }
         if !spec.hardware.is_empty() {
             let each = spec.hardware.iter().map(|term| format!("{} {}", term.name, HEXLOWER.encode(&term.key)));
@@ -67,6 +61,7 @@ impl Details {
         let after: Vec<CommitteeSpec> = (0..).zip(&before).map(new).cloned().collect();
         self.lone_providers(after.iter(), tenant);
         self.weaknesses(&before, &after, tenant);
+        self.fenced_custodians([&change.spec], tenant, names, |who| format!("{who} cannot use a share"));
         if let Some(weakening) = root.and_then(|root| tenant.weakening(root, sharing.committee, &change.spec)) {
             self.change("custodians_that_a_quantum_computer_needs", Some(weakening.before), Some(weakening.after));
         }
@@ -143,6 +138,21 @@ impl Details {
         let alone = providers_that_open_alone(&specs.collect::<Vec<_>>(), &tenant.nodes);
         if !alone.is_empty() {
             self.fact_as("providers_that_open_it_alone", &alone, alone.join(", "));
+        }
+    }
+
+    /// Warns of the members whose identity two machines used. `harm` gets their names.
+    fn fenced_custodians<'s>(
+        &mut self,
+        specs: impl IntoIterator<Item = &'s CommitteeSpec>,
+        tenant: &TenantState,
+        names: &Names,
+        harm: impl FnOnce(String) -> String,
+    ) {
+        let members = specs.into_iter().flat_map(|spec| &spec.members);
+        let fenced: BTreeSet<NodeId> = members.filter(|node| tenant.cloned.contains(node)).copied().collect();
+        if !fenced.is_empty() {
+            self.warning("fenced_custodians", &fenced, harm(names.sorted(&fenced).join(", ")));
         }
     }
 

@@ -1,4 +1,4 @@
-use keymesh_wire::body::RootSpec;
+use keymesh_wire::body::{EpochRef, Reshare, RootSpec};
 
 use super::facts::text_of;
 use super::policy::difference;
@@ -33,6 +33,23 @@ fn a_new_root_with_a_fenced_custodian_has_a_warning() {
     tenant.cloned.insert(node);
     assert_eq!(warned(new, &tenant), Some(json!([node])));
     assert_eq!(warned(present, &tenant), None, "it was created before the fence");
+}
+
+#[test]
+fn a_reshare_to_a_fenced_custodian_has_a_warning() {
+    let document = folded(&TestTenant::new().tenant);
+    let mut tenant = document.tenant().expect("a tenant").clone();
+    let root = tenant.live_root().expect("a root");
+    let sharing = EpochRef { root: root.id, committee: 0, epoch: 1 };
+    let change = Reshare { sharing, spec: root.committees[0].spec.clone(), recovery: None };
+    let warned = |tenant: &TenantState| {
+        let mut details = Details::default();
+        details.reshare(&document, &change, tenant, &Names::default());
+        details.json.remove("fenced_custodians")
+    };
+    assert_eq!(warned(&tenant), None);
+    tenant.cloned.insert(change.spec.members[0]);
+    assert_eq!(warned(&tenant), Some(json!([change.spec.members[0]])));
 }
 
 #[test]

@@ -95,11 +95,16 @@ impl<'n> Service<'n> {
         let hardware = found.iter().find(|finding| finding.condition.code == NO_HARDWARE_TERM);
         let lacking = without_ciphertexts(env, part, &needs)?;
         let (tenant, outage) = (part.tenant(), self.evaluate(part.tenant(), &needs, &lacking, hardware));
+        // Only the document shows whether the custodians that have left are lost, and whether a fence is permanent. A
+        // permanent one also stops a lessee.
         let committees = tenant.roots().get(&needs.root).into_iter().flat_map(|root| &root.committees);
-        // Only the document shows whether the custodians that have left are lost, and whether a fence is permanent.
-        let is_unclear =
-            |node| !tenant.nodes().contains_key(node) || self.around.hindered.get(node) == Some(&Hindrance::Fenced);
-        if outage.is_some() && committees.flat_map(|one| &one.spec.members).any(is_unclear) {
+        let has_left = committees.flat_map(|one| &one.spec.members).any(|node| !tenant.nodes().contains_key(node));
+        let fenced = self.around.hindered.iter().filter(|(_, hindrance)| **hindrance == Hindrance::Fenced);
+        let fenced: BTreeSet<NodeId> = fenced.map(|(node, _)| *node).collect();
+        let at_worst = Excluded { lessees: &lacking.lessees | &fenced, ..lacking };
+        if (has_left && outage.is_some())
+            || (!fenced.is_empty() && self.evaluate(tenant, &needs, &at_worst, hardware).is_some())
+        {
             excerpts::whole(tenant)?;
         }
         Ok(outage)
