@@ -132,7 +132,7 @@ fn unattested(root: &Root) -> impl Iterator<Item = &NodeId> {
     unfinished.flat_map(|committee| committee.spec.members.iter().filter(|node| !committee.attested.contains(node)))
 }
 
-/// Returns an error if two machines used the identity of one of the `awaited` custodians of a new root.
+/// Returns an error if two machines used the identity of one of the custodians that are to get a share.
 fn ensure_unfenced<'n>(
     tenant: &TenantState,
     names: &Names,
@@ -143,10 +143,8 @@ fn ensure_unfenced<'n>(
         return Ok(());
     }
     let fenced = list_words(&names.sorted(fenced));
-    Err(AdminError::usage(format!(
-        "{fenced} cannot help to create a root, because two machines used the same identity"
-    ))
-    .hint(format!("name a committee without {fenced}")))
+    Err(AdminError::usage(format!("{fenced} cannot get a share, because two machines used the same identity"))
+        .hint(format!("name a committee without {fenced}")))
 }
 
 /// What `keymesh root create` adds to the JSON of its statement.
@@ -227,8 +225,7 @@ fn warnings(committees: &[Committee]) -> Vec<String> {
         format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
     });
     let alone = layout::providers_that_open_alone(committees);
-    let fenced = committees.iter().flat_map(|committee| &committee.members).filter(|member| member.fenced);
-    let fenced = Vec::from_iter(fenced.map(|member| member.name.clone()).collect::<BTreeSet<_>>());
+    let fenced = layout::members_that(committees, |member| member.fenced);
     [
         (!fenced.is_empty()).then(|| {
             format!("{} cannot use a share, because two machines used the same identity", list_words(&fenced))

@@ -92,7 +92,9 @@ impl RestoredBackup {
         let (committee, refusal) = (format!("3 of aws-1 aws-2 {OLD} azure-1 own-1"), format!("without {OLD}"));
         says(&["root", "create", "--committee", &committee], &refusal)?;
         says(&["root", "replace", "--to", &committee], &refusal)?;
+        says(&["root", "reshare", "--to", &committee], &refusal)?;
         says(&["root", "status"], r#""releases":1"#)?;
+        says(&["tenant", "trust-report"], r#""providers_whose_loss_stops_opening":["aws"]"#)?;
         says(&["root", "refresh", "--wait=20s"], &format!("replace {OLD} with `keymesh root reshare"))?;
         says(&["root", "repair"], r#""fenced":true"#)?;
         let two = [net.at("aws-1"), net.at("aws-2")];

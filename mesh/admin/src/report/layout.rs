@@ -219,8 +219,13 @@ impl Committee {
         Quorum { members: self.members.len(), threshold: self.threshold, faults: self.faults }
     }
 
+    /// Counts the members that still contribute if these have failed.
+    fn without(&self, has_failed: impl Fn(&Member) -> bool) -> usize {
+        self.members.iter().filter(|member| member.can_contribute() && !has_failed(member)).count()
+    }
+
     fn without_zone(&self, zone: &str) -> usize {
-        self.members.iter().filter(|member| member.zone != zone).count()
+        self.without(|member| member.zone == zone)
     }
 
     fn held_by(&self, providers: &BTreeSet<&str>) -> usize {
@@ -314,11 +319,19 @@ pub fn zones_that_stop_enrolment(committees: &[Committee]) -> Vec<String> {
 
 /// Returns the providers whose loss leaves fewer custodians than the threshold in a committee.
 pub fn providers_that_stop_opening(committees: &[Committee]) -> Vec<String> {
-    let without = |committee: &Committee, provider: &str| committee.held_by(&BTreeSet::from([provider]));
     let stops = |provider: &&str| {
-        committees.iter().any(|committee| committee.members.len() - without(committee, provider) < committee.threshold)
+        committees
+            .iter()
+            .any(|committee| committee.without(|member| member.provider == *provider) < committee.threshold)
     };
     providers(committees).into_iter().filter(stops).map(str::to_owned).collect()
+}
+
+/// Returns the sorted names of the custodians that meet a condition.
+pub fn members_that(committees: &[Committee], meets: impl Fn(&Member) -> bool) -> Vec<String> {
+    let members = committees.iter().flat_map(|committee| &committee.members);
+    let names: BTreeSet<&String> = members.filter(|member| meets(member)).map(|member| &member.name).collect();
+    names.into_iter().cloned().collect()
 }
 
 /// Returns the custodians that hold shares of more than one committee.
@@ -479,6 +492,20 @@ mod tests {
         let layout = [committee(&["aws/a", "aws/a", "gcp/a", "azure/a"], 3, 1)];
         assert_eq!(zones_that_stop_opening(&layout), ["aws/a"]);
         assert_eq!(zones_that_delay_revocation(&layout), ["aws/a"]);
+    }
+
+    #[test]
+    fn a_fenced_or_displaced_custodian_does_not_help_to_survive_a_loss() {
+        let whole = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        let (mut fenced, mut displaced) = (whole.clone(), whole.clone());
+        (fenced.members[2].fenced, displaced.members[2].placed) = (true, false);
+        assert_eq!(zones_that_stop_opening(&[whole]), Vec::<String>::new());
+        for layout in [[fenced], [displaced]] {
+            assert_eq!(zones_that_stop_opening(&layout), ["aws/a", "gcp/a"]);
+            assert_eq!(zones_that_stop_enrolment(&layout), ["aws/a", "gcp/a"]);
+            assert_eq!(zones_that_delay_revocation(&layout), ["aws/a", "gcp/a"]);
+            assert_eq!(providers_that_stop_opening(&layout), ["aws", "gcp"]);
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@
 use keymesh_wire::body::HolderSet;
 use serde::Serialize;
 
-use super::layout::Committee;
+use super::layout::{Committee, Member};
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
 
@@ -74,24 +74,31 @@ impl WaitingFor {
             [] => "none did so far".to_owned(),
             some => format!("so far {} did", list_words(some)),
         };
+        let is_fenced = |name: &String| present.members.iter().any(|member| member.name == *name && member.fenced);
+        let (fenced, others): (Vec<String>, Vec<String>) = missing.iter().cloned().partition(is_fenced);
+        let start = match (list_words(&others), list_words(&fenced)) {
+            (others, _) if fenced.is_empty() => format!("start {others}"),
+            (_, fenced) if others.is_empty() => format!("replace {fenced} (permanently fenced)"),
+            (others, fenced) => format!("start {others}, and replace {fenced} (permanently fenced)"),
+        };
         match at {
             ResharingStep::RefreshKeys => format!(
-                "waits for {who}: a refresh needs every custodian. If this lasts, start {who}. If {it} {is} \
+                "waits for {who}: a refresh needs every custodian. If this lasts, {start}. If {it} {is} \
                  lost for good, give the place to another node: keymesh root reshare --to \"{}\"",
                 replaced(present, missing)
             ),
             ResharingStep::NewKeys => format!(
                 "waits for {who}: {needed} of the {all} new custodians have to take part; {so_far}. If this lasts, \
-                 start {who}, or choose other nodes with another `keymesh root reshare`"
+                 {start}, or choose other nodes with another `keymesh root reshare`"
             ),
             ResharingStep::Deals => format!(
                 "waits for {who}: {needed} of the {all} present custodians have to pass on their shares; {so_far}. If \
-                 this lasts, start {who}. {}",
+                 this lasts, {start}. {}",
                 without(present, *needed, missing)
             ),
             ResharingStep::Votes => format!(
                 "waits for {who}: {needed} of the {all} present custodians have to agree (faults {}); {so_far}. If \
-                 this lasts, start {who}. {}",
+                 this lasts, {start}. {}",
                 present.faults,
                 without(present, *needed, missing)
             ),
@@ -110,10 +117,11 @@ impl WaitingFor {
     }
 }
 
-/// Formats the committee with `NODE` in place of lost members, for use in a command.
+/// Formats the committee for a command, with `NODE` in place of the members that are `lost` or cannot contribute.
 pub fn replaced(committee: &Committee, lost: &[String]) -> String {
-    let names = committee.names();
-    let names: Vec<&str> = names.iter().map(|name| if lost.contains(name) { "NODE" } else { name.as_str() }).collect();
+    let stays = |member: &Member| member.can_contribute() && !lost.contains(&member.name);
+    let names: Vec<&str> =
+        committee.members.iter().map(|member| if stays(member) { &member.name } else { "NODE" }).collect();
     format!("{} of {}", committee.threshold, names.join(" "))
 }
 
@@ -159,6 +167,19 @@ mod tests {
         let words = stuck.describe(&present);
         assert_snapshot!("missing-votes", words);
         assert_eq!(stuck.report(&present).missing, ["n1"]);
+    }
+
+    #[test]
+    fn a_fenced_custodian_is_to_be_replaced_and_not_started() {
+        let mut present = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        present.members[2].fenced = true;
+        let words = |have: &[&str]| {
+            let stuck = WaitingFor::at(ResharingStep::NewKeys, &present.names(), |name| have.contains(&&**name), 3);
+            stuck.expect("one is missing").describe(&present)
+        };
+        assert!(words(&["n1", "n2"]).contains("lasts, replace n3 (permanently fenced)"));
+        assert!(words(&["n2"]).contains("lasts, start n1, and replace n3"));
+        assert_eq!(replaced(&present, &names(&["n1"])), "2 of NODE n2 NODE");
     }
 
     #[test]

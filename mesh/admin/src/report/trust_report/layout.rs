@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use crate::report::fault_tolerance::{self, of_committee};
 use crate::report::layout::{
-    Committee, choose, custodians_of_several, own_custodians_that_open_alone, phrase, provider_sets_that_open,
-    providers_that_open_alone, providers_that_stop_opening, zones_that_delay_revocation, zones_that_stop_enrolment,
-    zones_that_stop_opening,
+    Committee, choose, custodians_of_several, members_that, own_custodians_that_open_alone, phrase,
+    provider_sets_that_open, providers_that_open_alone, providers_that_stop_opening, zones_that_delay_revocation,
+    zones_that_stop_enrolment, zones_that_stop_opening,
 };
 use crate::report::minimal_quorums::node_sets;
 use crate::text::format::{indent, list_words};
@@ -40,6 +40,7 @@ pub fn layout_text(committees: &[Committee], view: &View) -> String {
     }
     lines.push(format!("Location of the shares:\n{}", indent(&share_table(committees, view))));
     lines.extend(displaced_words(committees));
+    lines.extend(fenced_words(committees));
     for (place, committee) in committees.iter().enumerate() {
         let of = of_committee(place, committees.len());
         for (what, shares) in
@@ -71,7 +72,10 @@ pub fn layout_text(committees: &[Committee], view: &View) -> String {
 
 /// Returns the warnings in [`layout_text`].
 pub fn layout_warnings(committees: &[Committee]) -> Vec<String> {
-    [shared_words(committees), displaced_words(committees), alone_words(committees)].into_iter().flatten().collect()
+    [shared_words(committees), displaced_words(committees), fenced_words(committees), alone_words(committees)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 fn opening_words(committees: &[Committee]) -> String {
@@ -122,13 +126,23 @@ fn at_least(committees: &[Committee], smallest: usize) -> &'static str {
 }
 
 /// Returns a warning about displaced custodians, because the report counts them as if they could contribute.
+fn fenced_words(committees: &[Committee]) -> Option<String> {
+    let fenced = members_that(committees, |member| member.fenced && member.placed);
+    (!fenced.is_empty()).then(|| {
+        format!(
+            "WARNING: two machines used the identity of {}. Such a custodian no longer contributes, so fewer others may fail.",
+            list_words(&fenced)
+        )
+    })
+}
+
 fn displaced_words(committees: &[Committee]) -> Option<String> {
     let displaced = displaced(committees);
     (!displaced.is_empty()).then(|| {
         let (is, its) = if displaced.len() == 1 { ("is", "its shares") } else { ("are", "their shares") };
         format!(
             "WARNING: {} {is} no longer among the tenant's nodes: {its} can still be stolen but cannot be used for \
-             releases, so fewer others may fail than stated below.",
+             releases, so fewer others may fail.",
             list_words(&displaced),
         )
     })
@@ -201,9 +215,7 @@ fn count_ways(ways: u128, of: usize) -> String {
 
 /// Returns the custodians on which the tenant is no longer placed.
 pub fn displaced(committees: &[Committee]) -> Vec<String> {
-    let members = committees.iter().flat_map(|committee| &committee.members);
-    let names: BTreeSet<&String> = members.filter(|member| !member.placed).map(|member| &member.name).collect();
-    names.into_iter().cloned().collect()
+    members_that(committees, |member| !member.placed)
 }
 
 fn all_providers(committees: &[Committee]) -> BTreeSet<String> {
@@ -263,6 +275,14 @@ mod tests {
         let words = describe(&[committee]);
         let said = "WARNING: n2 is no longer among the tenant's nodes: its shares can still be stolen";
         assert!(words.contains(said), "{words}");
+    }
+
+    #[test]
+    fn a_fenced_custodian_causes_a_warning() {
+        let mut committee = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        committee.members[1].fenced = true;
+        let words = describe(&[committee]);
+        assert!(words.contains("WARNING: two machines used the identity of n2"), "{words}");
     }
 
     #[test]
