@@ -103,6 +103,9 @@ impl RestoredBackup {
         says(&["why", machine, &self.vault], &cloned)?;
         let text = self.mesh.text_as_admin(&["root", "status"])?;
         promised!(text.contains("fenced ones do not count"), "three custodians answer, and one is fenced: {text}");
+        let rest = "2 of gcp-2 azure-1 own-1";
+        says(&["root", "reshare", "--lost", "aws-1", "aws-2", "--to", rest], "2 custodians would be left")?;
+        says(&["root", "reshare", "--lost", "aws-1", "--to", rest], &format!("add {OLD} to --lost"))?;
         net.start(&two)?;
         let others = net.others(self.old());
         net.wait_connected(&others, TIMEOUT)?;
@@ -327,6 +330,11 @@ const ELSEWHERE: Step<RestoredBackup> = Step {
         net.wait_slots(&others, &["aws-1", "aws-2", "gcp-2", "azure-1", "own-1"], scenario.epoch)?;
         scenario.mesh.released(&others, &scenario.vault, "quorum")?;
         scenario.mesh.released(&others, &scenario.disks, "leased")?;
+        // The refusal has to come before the declaration, which cannot be undone.
+        net.stop(&[net.at("aws-1")], TIMEOUT);
+        let with_old = format!("3 of aws-2 {OLD} gcp-2 azure-1 own-1");
+        let said = cli.run(["root", "reshare", "--lost", "aws-1", "--to", &with_old])?.stderr;
+        promised!(said.contains(&format!("without {OLD}")) && !said.contains("declared lost"), "it said: {said}");
         report.say(format!("epoch {}: {}", scenario.epoch, committee["phrase"].as_str().unwrap_or_default()));
         report.note("members", committee["members"].clone());
         Ok(())

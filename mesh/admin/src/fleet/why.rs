@@ -152,11 +152,11 @@ impl Render for FleetExplanation {
         let mut lines = vec![self.fleet.text(view)];
         lines.extend(self.refusals.iter().map(ToString::to_string));
         if self.refusals.is_empty() {
-            lines.push(
-                "no refusal of the last 24 hours still applies. Nodes record no outages, no failures on a machine, and no \
-                 machines whose join file names only former nodes: see `keymesh status`, and the agent's log"
-                    .to_owned(),
-            );
+            let except = if self.fleet.is_revoked() { "apart from those for the fleet's revocation, " } else { "" };
+            lines.push(format!(
+                "{except}no refusal of the last 24 hours still applies. Nodes record no outages, no failures on a machine, \
+                 and no machines whose join file names only former nodes: see `keymesh status`, and the agent's log"
+            ));
         }
         if !self.missing_logs.is_empty() {
             lines.push(printable(&format!("note: refusals at {} may be missing", list_words(&self.missing_logs))));

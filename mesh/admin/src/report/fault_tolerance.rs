@@ -93,11 +93,17 @@ pub fn line(committee: &Committee, silent: &[String]) -> String {
         false => format!("; {stopped}"),
     };
     format!(
-        "{of}, {} can fail before releases stop{}{}; the root is lost if {end} of them lose their disks",
+        "{of}, {} can fail before releases stop{}{}; the root is lost if {end} of them {}",
         number(releases),
         margin(committee.quorum().to_enrol(), enrolment, "enrolment stops", "enrolment has stopped"),
         margin(committee.quorum().to_agree(), changes, "changes stop", "changes have stopped"),
+        lose_disks(end),
     )
+}
+
+/// Returns the end of a sentence about this many custodians.
+fn lose_disks(custodians: usize) -> &'static str {
+    if custodians == 1 { "loses its disk" } else { "lose their disks" }
 }
 
 /// Describes the fault tolerance in a table with explanations, for choosing or examining a layout.
@@ -124,8 +130,9 @@ pub fn describe(committees: &[Committee]) -> String {
         lines.push(match margins.end {
             0 => format!("Too few custodians{of} are left to open the root; restore others, or it is lost."),
             end => format!(
-                "If {}{of} lose their disks, only recovery holders can save the root and the keys under it.",
-                count(end, "custodian")
+                "If {}{of} {}, only recovery holders can save the root and the keys under it.",
+                count(end, "custodian"),
+                lose_disks(end)
             ),
         });
     }

@@ -16,6 +16,9 @@ use crate::text::table::Table;
 use crate::text::time::exact_span;
 use crate::text::view::View;
 
+/// The state of a revoked fleet.
+const REVOKED: &str = "revoked";
+
 /// The result of `keymesh fleet list`.
 #[derive(Debug, Serialize)]
 pub struct FleetList {
@@ -102,7 +105,7 @@ impl FleetReport {
             "all renewals are overdue; if a member still runs, `keymesh-agent renew` there shows the reason".to_owned()
         });
         let state = match status.obstacles.is_empty() {
-            _ if status.is_revoked() => "revoked",
+            _ if status.is_revoked() => REVOKED,
             false => "closed",
             true if status.limit_reached => "full",
             true => "open",
@@ -117,6 +120,10 @@ impl FleetReport {
             obstacles: status.obstacles,
             inherits_after_ms: status.inherits_after,
         }
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.state == REVOKED
     }
 }
 

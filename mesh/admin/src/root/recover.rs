@@ -89,10 +89,10 @@ pub fn request(env: &mut Env, recover: Recovery) -> Result<Procedure, AdminError
         let spec = text.resolve(tenant, &names).map(|spec| tenant.with_matched_successors(root, **place, spec));
         spec.is_ok_and(|spec| spec == root.committees[usize::from(**place)].spec)
     };
-    let open = places.iter().zip(&recover.to).filter(|one| !is_done(one)).map(|(place, _)| place);
-    let former = open.flat_map(|place| &root.committees[usize::from(*place)].spec.members);
+    let open: Vec<(&u8, &CommitteeText)> = places.iter().zip(&recover.to).filter(|one| !is_done(one)).collect();
+    let former = open.iter().flat_map(|(place, _)| &root.committees[usize::from(**place)].spec.members);
     let former: BTreeSet<NodeId> = former.copied().collect();
-    let successors: Vec<String> = recover.to.iter().flat_map(|text| text.nodes.clone()).collect();
+    let successors: Vec<String> = open.iter().flat_map(|(_, text)| text.nodes.clone()).collect();
     let advice = if tenant.nodes.keys().all(|node| former.contains(node)) { LAST_NODES_ANSWER } else { ANSWERS };
     replace_lost::declare(env, changes, &former, &successors, advice)?.and_then(
         env,

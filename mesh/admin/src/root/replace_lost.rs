@@ -12,8 +12,10 @@ use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde_json::json;
 
+use super::ensure_unfenced;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure};
+use crate::report::layout::{Committee, Member};
 use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::committee::CommitteeText;
@@ -67,7 +69,8 @@ pub fn prepare(
     // If the committee cannot be selected, the caller reports that after the declaration, as for a root that is not live yet.
     let (sharing, mut rivals) = (committee(tenant, &names), Vec::new());
     if let Ok(sharing @ EpochRef { root, committee, .. }) = sharing {
-        ensure_enough_remain(&tenant.roots[&root].committees[usize::from(committee)].spec, &(&gone | &tenant.lost))?;
+        let present = &tenant.roots[&root].committees[usize::from(committee)].spec;
+        ensure_enough_remain(&Committee::in_tenant(present, tenant, &names), &(&gone | &tenant.lost))?;
         let wanted = to.resolve(tenant, &names).ok();
         let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
         rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
@@ -94,15 +97,25 @@ fn agreed_rivals(document: &Document, sharing: EpochRef, wanted: Option<&Committ
     statements.filter(is_rival).map(CheckedStatement::id).filter(is_agreed).collect()
 }
 
-/// Returns an error if the custodians that are not `lost` have too few shares to deal new ones.
-fn ensure_enough_remain(committee: &CommitteeSpec, lost: &BTreeSet<NodeId>) -> Result<(), AdminError> {
-    let (left, needed) =
-        (committee.members.iter().filter(|node| !lost.contains(node)).count(), committee.quorum().to_open());
-    if left >= needed {
-        return Ok(());
+/// Returns an error if the custodians that are not `lost` could not agree on new shares and deal them.
+fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>) -> Result<(), AdminError> {
+    let remaining = committee.members.iter().filter(|member| !lost.contains(&member.node));
+    let (fenced, usable): (Vec<&Member>, Vec<&Member>) = remaining.partition(|member| member.fenced);
+    let fenced: Vec<String> = fenced.into_iter().map(|member| member.name.clone()).collect();
+    let (left, needed, who) = (usable.len(), committee.quorum().to_open(), list_words(&fenced));
+    if left < needed {
+        let besides = if fenced.is_empty() { String::new() } else { format!(" besides {who} (permanently fenced)") };
+        let what = format!("{} would be left{besides}, and new shares need {needed}", count(left, "custodian"));
+        return Err(AdminError::usage(what).hint(
+            "nothing was declared. Start the lost nodes if they can start; otherwise see `keymesh root recover --help`",
+        ));
     }
-    Err(AdminError::usage(format!("{} would be left, and new shares need {needed}", count(left, "custodian")))
-        .hint("nothing was declared. Start the nodes if they can start; otherwise see `keymesh root recover --help`"))
+    if left < committee.quorum().to_agree() && !fenced.is_empty() {
+        let what = format!("all remaining custodians would have to agree, but {who} cannot (permanently fenced)");
+        return Err(AdminError::usage(what)
+            .hint(format!("nothing was declared. Stop {who} permanently, and add {} to --lost", fenced.join(" "))));
+    }
+    Ok(())
 }
 
 /// Like [`prepare`], for custodians by id. `if_it_answers` is the advice for a custodian that is not lost.
@@ -117,6 +130,12 @@ pub fn declare(
     let tenant = changes.held.tenant();
     ensure_final_rights(env, tenant)?;
     let names = principal_names(env, tenant);
+    let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
+    if !unknown.is_empty() {
+        // The reshare refuses these, too, but by then the declaration cannot be undone.
+        let placed = successors.iter().filter_map(|text| names::placed_node(tenant, &names, text).ok());
+        ensure_unfenced(tenant, &names, placed.collect::<Vec<_>>().iter())?;
+    }
     if let Some(reason) = presence::running(env, mesh, gone)?.into_values().next() {
         return Err(AdminError::usage(format!("{reason}, so it is not lost. {if_it_answers}")));
     }
@@ -124,7 +143,6 @@ pub fn declare(
     if authority.losses_undo_decisions(gone) && !authority.is_adopting(Rule::PAST_DECISIONS_STAY.level()) {
         return Ok(upgrade::before_loss(env, changes, gone)?.map(Some).into());
     }
-    let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
     let (signer, declaration) = (changes.signer.principal(), Body::DeclareLost(unknown.clone()));
     let equal = equal_proposal::find(&changes.held.document, &signer, &declaration);
     let can_endorse = equal.is_some_and(|equal| !equal.persons.contains(&signer));
@@ -182,7 +200,22 @@ fn proposed(sent: SentReport, lost: &[NodeId], placed: &[NodeId], done: &[String
 mod tests {
     use super::*;
     use crate::testing::golden::assert_matches;
-    use crate::testing::reports::sent;
+    use crate::testing::reports::{committee, sent};
+
+    #[test]
+    fn a_fenced_custodian_does_not_count_among_the_remaining_ones() {
+        let check = |threshold, faults, is_fenced, lost: usize| {
+            let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], threshold, faults);
+            five.members[4].fenced = is_fenced;
+            let lost = five.members[..lost].iter().map(|member| member.node).collect();
+            ensure_enough_remain(&five, &lost).map_err(|error| error.to_string())
+        };
+        assert_eq!(check(3, 1, false, 2), Ok(()));
+        assert!(check(3, 1, true, 2).is_err_and(|error| error.contains("2 custodians would be left besides n5")));
+        assert!(check(3, 1, true, 1).is_err_and(|error| error.contains("n5 cannot")));
+        // These three are a quorum, so they do not need the fenced one.
+        assert_eq!(check(3, 0, true, 1), Ok(()));
+    }
 
     #[test]
     fn a_proposed_replacement() {

@@ -126,6 +126,7 @@ fn an_azure_fleet_needs_endorsed_roots_and_a_subscription_of_its_own() {
     let second = add.replace("batch", "second");
     scene.says(&second, 2, "fleet batch has this subscription");
     scene.admin("fleet revoke batch");
+    scene.says("why fleet:batch", 1, "apart from those for the fleet's revocation");
     scene.admin(&second);
     scene.says("lift batch", 2, "same subscription");
 
