@@ -556,7 +556,7 @@ fn is_in_progress(tenant: &PartialState, root: &Root, absent: &BTreeSet<NodeId>)
 /// Returns the error for a statement in a tenant to which `who` has no right.
 pub fn not_entitled(tenant: &PartialState, who: PrincipalId, body: &Body) -> AdminError {
     let needs = Right::to(tenant, body).missing(tenant, &who, body);
-    let error = refused(Some(tenant.admins()), who, body, format!("tenant {}", tenant.name()), needs);
+    let error = refused(Some(tenant.admins()), who, body, format!("tenant {}", tenant.name()), "", needs);
     let is_in_files = change::is_operation(body) && !matches!(body, Body::SetOwner(_));
     match is_in_files && change::may_propose(tenant, &who) {
         true => error.hint("or propose it with a file: keymesh apply"),
@@ -564,11 +564,13 @@ pub fn not_entitled(tenant: &PartialState, who: PrincipalId, body: &Body) -> Adm
     }
 }
 
+/// `option` selects the document in a command.
 fn refused(
     admins: Option<&BTreeMap<PrincipalId, Admin>>,
     who: PrincipalId,
     body: &Body,
     document: String,
+    option: &str,
     needs: String,
 ) -> AdminError {
     match admins.and_then(|admins| admins.get(&who)).filter(|admin| admin.suspended) {
@@ -577,7 +579,8 @@ fn refused(
             let what = format!(
                 "{name} is suspended in {document}, and can only propose or approve the removal of an admin; nothing was sent"
             );
-            let hint = format!("more than half of all admins can lift the suspension: keymesh admin restore {name}");
+            let hint =
+                format!("more than half of all admins can lift the suspension: keymesh admin restore {name}{option}");
             AdminError::new(ErrorKind::Suspended, what).hint(hint)
         }
         None => {

@@ -157,8 +157,12 @@ fn restore(life: &mut Life, survivor: Option<&str>) -> Result<(), Fault> {
 /// Lets everyone sign their denials again.
 fn resubmit(life: &mut Life, backup: &Backup) -> Result<(), Fault> {
     let mut resubmitted = life.dice.shuffle(FOUNDERS);
+    // A suspension returns at once, and its lift only with all of its signers. So a suspended founder has to come last.
+    let mut refused = Vec::new();
     for person in &resubmitted {
-        life.must(person, "backup resubmit")?;
+        if !life.may(person, "backup resubmit")?.succeeded() {
+            refused.push(person.clone());
+        }
     }
     if let Some(colleague) = life.model.colleague.clone() {
         people::invite(life, &colleague)?;
@@ -168,6 +172,9 @@ fn resubmit(life: &mut Life, backup: &Backup) -> Result<(), Fault> {
         }
         life.must(&colleague, "backup resubmit")?;
         resubmitted.push(colleague);
+    }
+    for person in &refused {
+        life.must(person, "backup resubmit")?;
     }
     for former in life.model.former_admins.clone().difference(&backup.model.former_admins) {
         people::invite(life, former)?;

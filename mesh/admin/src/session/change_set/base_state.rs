@@ -108,7 +108,7 @@ impl BaseState for FetchedDocument {
                 (mesh, None) => {
                     let admins = mesh.map(|mesh| Names::of_admins(&mesh.admins).sorted(mesh.admins.keys()));
                     let needs = format!("only its operators may do that: {}", list_words(&admins.unwrap_or_default()));
-                    refused(mesh.map(|mesh| &mesh.admins), who, body, name_of(&self.document), needs)
+                    refused(mesh.map(|mesh| &mesh.admins), who, body, name_of(&self.document), " --mesh", needs)
                 }
             });
         }
