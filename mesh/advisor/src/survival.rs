@@ -142,6 +142,8 @@ impl Reserves {
                 self.suspended.remove(who);
             }
         }
+        // A row that is unknown before and after the decisions would hide their effect.
+        let seen = &Observations { doubtful: BTreeSet::new(), ..seen.clone() };
         let (before, earlier) = (self.rows(seen), self.clone());
         decisions.iter().for_each(|decision| self.apply(decision));
         let was_better = |new: &Row| before.iter().any(|old| old.loss == new.loss && old.survives < new.survives);
@@ -201,7 +203,14 @@ pub fn table(rows: &[Row]) -> Vec<Row> {
             Loss::Admin | Loss::Destination | Loss::Recipient => None,
         };
         let gap = gap.map(|gap| Row { loss, survives: Survives::Unknown, subject: None, reason: gap.to_owned() });
-        rows.iter().filter(|row| row.loss == loss).cloned().chain(gap).max_by_key(|row| row.survives)
+        // Nodes that did not answer can stop one tenant's releases, so `partly` of another would promise too much.
+        let hidden = if matches!(loss, Loss::Node | Loss::Provider) { Survives::Partly } else { Survives::Unknown };
+        let rank = |row: &&Row| match row.survives {
+            Survives::Unknown => (hidden, true),
+            known => (known, false),
+        };
+        let worst = rows.iter().filter(|row| row.loss == loss).max_by_key(rank);
+        worst.cloned().into_iter().chain(gap).max_by_key(|row| row.survives)
     };
     Loss::ALL.into_iter().filter_map(worst).collect()
 }

@@ -17,14 +17,21 @@ enum Outage {
 }
 
 impl Outage {
+    fn survives(self) -> Survives {
+        match self {
+            Self::NewDisks | Self::Changes => Survives::Partly,
+            Self::LeasedKeys | Self::Releases => Survives::No,
+        }
+    }
+
     fn verdict(self, when: &str) -> Verdict {
-        let (survives, what) = match self {
-            Self::NewDisks => (Survives::Partly, "new disks wait for a backup"),
-            Self::Changes => (Survives::Partly, "changes stop"),
-            Self::LeasedKeys => (Survives::No, "releases of leased keys stop"),
-            Self::Releases => (Survives::No, "key releases stop"),
+        let what = match self {
+            Self::NewDisks => "new disks wait for a backup",
+            Self::Changes => "changes stop",
+            Self::LeasedKeys => "releases of leased keys stop",
+            Self::Releases => "key releases stop",
         };
-        (survives, format!("{what} {when}"))
+        (self.survives(), format!("{what} {when}"))
     }
 }
 
@@ -60,6 +67,10 @@ impl Reserves {
         }
         let present = self.outage(&BTreeSet::new(), seen);
         let worst = parts.iter().map(|(_, lost)| self.outage(lost, seen)).fold(present, Ord::max);
+        let feared = parts.iter().map(|(_, lost)| self.outage(&(lost | &seen.doubtful), seen)).fold(worst, Ord::max);
+        if feared.map(Outage::survives) > worst.map(Outage::survives) {
+            return Some((Survives::Unknown, "it depends on nodes that did not answer".to_owned()));
+        }
         Some(match worst {
             Some(outage) if worst == present => outage.verdict("even without a further loss"),
             Some(outage) => {
@@ -67,9 +78,6 @@ impl Reserves {
                 let mut names: Vec<&str> = causes.map(|(name, _)| *name).collect();
                 names.dedup();
                 outage.verdict(&format!("without {}", names.join(" or ")))
-            }
-            None if parts.iter().any(|(_, lost)| self.outage(&(lost | &seen.doubtful), seen).is_some()) => {
-                (Survives::Unknown, "it depends on nodes that did not answer".to_owned())
             }
             None => (Survives::Yes, "key releases and changes continue".to_owned()),
         })

@@ -88,9 +88,17 @@ fn nothing_is_promised_that_depends_on_doubtful_nodes() {
         doubtful: NODES.into_iter().take(number).map(who).collect(),
         ..Observations::default()
     };
-    let tenant = tenant(&NODES);
+    let (tenant, four) = (tenant(&NODES), tenant(&NODES[..4]));
     assert_eq!(row(&tenant, Loss::Node, &doubting(1)).survives, Unknown);
     assert_eq!([2, 3].map(|number| tenant.are_releases_in_doubt(&doubting(number))), [false, true]);
+
+    // `partly` promises that machines still get their keys.
+    let [certain, doubtful] = [0, 1].map(|number| row(&four, Loss::Node, &doubting(number)));
+    assert_eq!([certain.survives, doubtful.survives], [Partly, Unknown]);
+    let both = [0, 1].map(|number| four.rows(&doubting(number))).concat();
+    assert!(table(&both).contains(&doubtful), "another document's row hides the doubt");
+    let removal = [Body::RemoveNode(who("n3"))];
+    assert_eq!(lost(&tenant, &removal, &doubting(1)), lost(&tenant, &removal, &doubting(0)));
 }
 
 #[test]
