@@ -112,8 +112,11 @@ fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>) -> Resul
     }
     if left < committee.quorum().to_agree() && !fenced.is_empty() {
         let what = format!("all remaining custodians would have to agree, but {who} cannot (permanently fenced)");
-        return Err(AdminError::usage(what)
-            .hint(format!("nothing was declared. Stop {who} permanently, and add {} to --lost", fenced.join(" "))));
+        return Err(AdminError::usage(what).hint(format!(
+            "nothing was declared. Start the lost nodes if they can start. Otherwise stop every copy of {who}, destroy their \
+             disks, and add {} to --lost. Whoever keeps a copy can then help others to decide against you",
+            fenced.join(" ")
+        )));
     }
     Ok(())
 }
