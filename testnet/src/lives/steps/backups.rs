@@ -160,7 +160,10 @@ fn resubmit(life: &mut Life, backup: &Backup) -> Result<(), Fault> {
     // A suspension returns at once, and its lift only with all of its signers. So a suspended founder has to come last.
     let mut refused = Vec::new();
     for person in &resubmitted {
-        if !life.may(person, "backup resubmit")?.succeeded() {
+        let answer = life.may(person, "backup resubmit")?;
+        if !answer.succeeded() {
+            let error = answer.error().to_string();
+            Check::Advice.require(error.contains("is suspended"), format!("{person} cannot resubmit: {error}"))?;
             refused.push(person.clone());
         }
     }

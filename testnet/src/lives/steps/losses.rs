@@ -69,9 +69,6 @@ fn miss_person(life: &mut Life) -> Result<(), Fault> {
         let said = life.must("ann", &format!("admin suspend {lost} {option}"))?.value["command_warnings"].to_string();
         Check::Advice
             .require(said.contains(&format!("spare one {loss}")), format!("the suspension lacks a warning: {said}"))?;
-        let refusal = life.may(&lost, &format!("admin suspend ann {option}"))?.error()["message"].to_string();
-        let advice = format!("keymesh admin restore {lost} {option}");
-        Check::Advice.require(refusal.contains(advice.trim_end()), format!("`{advice}` is not advised: {refusal}"))?;
         life.soon(|| {
             let conditions = life.look("status")?.value["conditions"].to_string();
             Check::Status.require(conditions.contains("lost-redundancy"), "it does not warn of a lost row")
@@ -89,6 +86,10 @@ fn miss_person(life: &mut Life) -> Result<(), Fault> {
                 format!("all nodes answer: {all_answer}, the loss is accepted: {is_accepted}, it warns: {warns}");
             Check::Status.require(is_accepted == all_answer && warns != is_accepted, what)
         })?;
+        // This comes last, because a node that lacks the suspension would accept it.
+        let refusal = life.may(&lost, &format!("admin suspend ann {option}"))?.error()["message"].to_string();
+        let advice = format!("keymesh admin restore {lost} {option}");
+        Check::Advice.require(refusal.contains(advice.trim_end()), format!("`{advice}` is not advised: {refusal}"))?;
         for person in signers.iter().filter(|person| **person != lost) {
             expect(life, loss, "no")?;
             life.must(person, &format!("admin restore {lost} {option}"))?;
