@@ -18,11 +18,12 @@ use crate::plan::{Draft, Plan};
 use crate::report::removed_nodes::{keep_running, lacking_ciphertexts};
 use crate::report::{fault_tolerance, trust_report, waiting_for};
 use crate::session::change_set::{ChangeSet, SubmitReport};
-use crate::session::connect::{self, FetchedDocument, NodeSelection};
+use crate::session::connect::{self, FetchedDocument};
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
 use crate::session::node_reports::query_nodes;
 use crate::session::presence;
+use crate::session::tenant_lookup::own_tenants;
 use crate::text::format::list_words;
 use crate::warning::WarningKind;
 
@@ -126,9 +127,9 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
         return Err(AdminError::usage("too few of the other nodes that vote on changes of the mesh answer")
             .hint("start them, or remove those first; see `keymesh mesh voters`"));
     }
-    for name in env.context.tenants.keys() {
+    for (name, read) in own_tenants(env) {
         // The command reports tenants that it cannot read.
-        let Ok(read) = connect::tenant_document(env, Some(name), NodeSelection::First) else { continue };
+        let Ok(read) = read else { continue };
         let tenant = read.held.tenant();
         for root in tenant.kept_roots() {
             // The custodians of a retired root only open keys.
@@ -209,13 +210,13 @@ fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String 
     }
 }
 
-/// Describes the fault tolerance of each root with a share on a node, after the node is removed. Checks only tenants
-/// that are in the context and that this key may read, because an operator of the mesh need not be an admin of any
-/// tenant. The second list names those that could not be read. Also warns about the join files of fleets.
+/// Describes the fault tolerance of each root with a share on a node, after the node is removed. Checks only the user's
+/// own tenants, because an operator of the mesh need not be an admin of any tenant.
+/// The second list names those that could not be read. Also warns about the join files of fleets.
 fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
-    for name in env.context.tenants.keys() {
-        let read = match connect::tenant_document(env, Some(name), NodeSelection::First) {
+    for (name, read) in own_tenants(env) {
+        let read = match read {
             Ok(read) => read,
             Err(error) => {
                 unread.push(format!("could not check whether {} holds a share of tenant {name}: {error}", card.name));

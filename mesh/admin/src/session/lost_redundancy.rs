@@ -12,6 +12,7 @@ use super::connect::{self, FetchedDocument, NodeSelection};
 use super::env::Env;
 use super::node_reports::query_nodes;
 use super::partial_tenant::excerpts;
+use super::tenant_lookup::own_tenants;
 use crate::error::AdminError;
 use crate::report::pending::PendingProposal;
 use crate::report::status::conditions::{observations, surroundings};
@@ -61,8 +62,8 @@ pub(crate) fn warn(env: &Env, before: &DocumentState, decisions: &[&Body]) {
     let mut lost = Reserves::of(before, &around).lost_by(decisions, &seen);
     // A node that leaves the mesh also leaves its tenants.
     let removals: Vec<&Body> = decisions.iter().copied().filter(|body| matches!(body, Body::RemoveNode(_))).collect();
-    for name in env.context.tenants.keys().filter(|_| !removals.is_empty()) {
-        if let Ok(read) = connect::tenant_document(env, Some(name), NodeSelection::First) {
+    if !removals.is_empty() {
+        for read in own_tenants(env).into_iter().filter_map(|(_, read)| read.ok()) {
             lost.extend(Reserves::of_tenant(read.held.tenant(), &around).lost_by(&removals, &seen));
         }
     }

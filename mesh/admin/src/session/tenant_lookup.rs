@@ -81,6 +81,19 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
     }
 }
 
+/// Reads the tenants in the context, and the one that commands use without a name. Each comes with its name.
+///
+/// Other tenants on the nodes are left out, because a node can invent one.
+pub(crate) fn own_tenants(env: &Env) -> Vec<(String, Result<FetchedTenant, AdminError>)> {
+    let read = |name: &str| connect::tenant_document(env, Some(name), NodeSelection::First);
+    let mut tenants = Vec::from_iter(env.context.tenants.keys().map(|name| (name.clone(), read(name))));
+    let default = tenant_id(env, None).ok().filter(|id| env.context.tenants.values().all(|known| known != id));
+    if let Some(default) = default.and_then(|id| read(&id.to_string()).ok()) {
+        tenants.push((default.held.tenant().name.clone(), Ok(default)));
+    }
+    tenants
+}
+
 /// Chooses a tenant for a user who has named none, or returns `unset`. Most nodes have to answer, because one alone could hide the
 /// real tenant.
 fn default_tenant(env: &Env, unset: AdminError) -> Result<TenantId, AdminError> {

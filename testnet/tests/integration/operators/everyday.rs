@@ -578,3 +578,17 @@ fn an_approver_sees_a_lost_row_before_the_question() {
     let shown = fixture.typed(1, "approve founder", "no\n");
     assert!(shown.contains("cannot spare one operator") && shown.contains("cannot spare one admin"), "{shown}");
 }
+
+#[test]
+fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    let (net, admin) = (&fixture.0.net, fixture.colleague("admin"));
+    fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
+    let (mesh, door) = (net.mesh.expect("an id"), net.nodes[0].addresses.door);
+    fixture.run(&admin, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
+    // With `--as`, no command saves the tenant in the context.
+    let refusal = fixture.run(&admin, 2, "node remove n2 n3 --as @people/admin.key").to_string();
+    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+    let said = fixture.run_among(&[0, 1], &admin, 0, "node remove n3 --as @people/admin.key").to_string();
+    assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
+}
