@@ -88,8 +88,9 @@ pub fn declare_lost(env: &Env, nodes: &[String]) -> Result<Plan, AdminError> {
     for card in &cards {
         let name = &card.name;
         if !mesh.voters.contains(&card.node) {
+            let others = if cards.len() > 1 { "nothing was declared; repeat the command without it. To" } else { "to" };
             return Err(AdminError::usage(format!("{name} does not vote, so no change waits for it"))
-                .hint(format!("to remove it, run: keymesh node remove {name}")));
+                .hint(format!("{others} remove it, run: keymesh node remove {name}")));
         }
         if let Some(reason) = running.get(&card.node) {
             return Err(AdminError::usage(format!(

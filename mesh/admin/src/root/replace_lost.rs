@@ -75,7 +75,10 @@ pub fn prepare(
         let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
         rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
     }
-    let declaration = declare(env, changes, &gone, &to.nodes, ANSWERS)?;
+    // A fenced custodian cannot help to replace itself.
+    let advice =
+        if gone.iter().any(|node| tenant.cloned.contains(node)) { "Stop it permanently first" } else { ANSWERS };
+    let declaration = declare(env, changes, &gone, &to.nodes, advice)?;
     for rival in rivals.iter().map(short) {
         env.warn(WarningKind::EarlierReshare, format_args!(
             "admins agreed on the reshare {rival} earlier, and it can complete first once the loss is declared. With --wait, this \
