@@ -69,32 +69,33 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
             Some(_) => {}
             None => drop(changes.add(env, &Body::RemoveNode(card.node))?),
         }
-        let (held, unknown) = shares_at(env, card);
+        let (held, unknown) = shares_at(env, card, &cards);
         removed.push(RemovedNode { node: card.node, name: card.name.clone(), shares: held.len() });
         shares.extend(held);
         unread.extend(unknown);
     }
     Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
-    let sent = changes.send_everything(env)?;
-    let what = match sent.statements.is_empty() {
-        true => "removed before:",
-        false if sent.is_effective() => "removed",
-        false => "proposed to remove",
-    };
-    let note = shares.is_empty().then(|| {
+        let sent = changes.send_everything(env)?;
+        let what = match sent.statements.is_empty() {
+            true => "removed before:",
+            false if sent.is_effective() => "removed",
+            false => "proposed to remove",
+        };
+        let note = shares.is_empty().then(|| {
+        let node = if cards.len() == 1 { &names } else { "one of them" };
         format!(
-            "If {names} holds a share of a tenant's root, that tenant's admins should give it to another node: `keymesh \
+            "If {node} holds a share of a tenant's root, that tenant's admins should give it to another node: `keymesh \
              tenant show` lists shares, `keymesh root reshare` moves them"
         )
     });
-    let votes = sent.is_effective().then(|| describe_votes(env, &sent, &cards));
-    let warnings: Vec<String> = shares.iter().chain(&unread).cloned().collect();
-    let outcome = sent.outcome(format!("{what} {names}")).warnings(&warnings).notes(note).notes(votes);
-    Ok(match removed.len() {
-        1 => outcome.facts(&removed[0]),
-        _ => outcome.facts(RemovedNodes { removed }),
-    })
-}))
+        let votes = sent.is_effective().then(|| describe_votes(env, &sent, &cards));
+        let warnings: Vec<String> = shares.iter().chain(&unread).cloned().collect();
+        let outcome = sent.outcome(format!("{what} {names}")).warnings(&warnings).notes(note).notes(votes);
+        Ok(match removed.len() {
+            1 => outcome.facts(&removed[0]),
+            _ => outcome.facts(RemovedNodes { removed }),
+        })
+    }))
 }
 
 /// Finds nodes by name or id, including removed ones whose names no other node has.
@@ -210,10 +211,10 @@ fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String 
     }
 }
 
-/// Describes the fault tolerance of each root with a share on a node, after the node is removed. Checks only the user's
-/// own tenants, because an operator of the mesh need not be an admin of any tenant.
-/// The second list names those that could not be read. Also warns about the join files of fleets.
-fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
+/// Describes the fault tolerance of each root with a share on a node, after `all` of these nodes are removed. Checks only the
+/// user's own tenants, because an operator of the mesh need not be an admin of any tenant. The second list names those that
+/// could not be read. Also warns about the join files of fleets.
+fn shares_at(env: &Env, card: &NodeCard, all: &[NodeCard]) -> (Vec<String>, Vec<String>) {
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
     for (name, read) in own_tenants(env) {
         let read = match read {
@@ -228,10 +229,12 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
         let names = principal_names(env, tenant);
         for root in tenant.kept_roots() {
             for (place, mut committee) in trust_report::layout_of(root, tenant, &names).into_iter().enumerate() {
-                let Some(member) = committee.members.iter_mut().find(|member| member.node == card.node) else {
+                if committee.members.iter().all(|member| member.node != card.node) {
                     continue;
-                };
-                member.placed = false;
+                }
+                for member in &mut committee.members {
+                    member.placed &= all.iter().all(|gone| gone.node != member.node);
+                }
                 let of = root_options::of(tenant, root, place);
                 let remedy = match root.replaced_by.is_some() {
                     true => format!(
@@ -240,12 +243,13 @@ fn shares_at(env: &Env, card: &NodeCard) -> (Vec<String>, Vec<String>) {
                     false => format!(
                         "Move the share to another node while the others are running: keymesh root reshare --tenant {name} \
                          --to \"{}\"{of}",
-                        waiting_for::replaced(&committee, std::slice::from_ref(&card.name)),
+                        waiting_for::replaced(&committee, &[]),
                     ),
                 };
                 let (node, tolerance) = (&card.name, fault_tolerance::line(&committee, &[]));
+                let gone = if all.len() == 1 { "it" } else { "the removed nodes" };
                 shares.push(format!(
-                    "{node} holds a share of root {} of tenant {name}. Without it, {tolerance}. {remedy}",
+                    "{node} holds a share of root {} of tenant {name}. Without {gone}, {tolerance}. {remedy}",
                     root.id
                 ));
             }

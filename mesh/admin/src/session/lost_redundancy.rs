@@ -15,8 +15,9 @@ use super::partial_tenant::excerpts;
 use super::tenant_lookup::own_tenants;
 use crate::error::AdminError;
 use crate::report::pending::PendingProposal;
+use crate::report::status::NodeReport;
 use crate::report::status::conditions::{observations, surroundings};
-use crate::text::format::printable;
+use crate::text::format::{abridged, printable};
 use crate::warning::WarningKind;
 
 /// Warns of the rows that these proposals would lose. A plan warns only once it is signed, which is after an approver's
@@ -53,19 +54,21 @@ fn warn_in(env: &Env, document: DocumentId, listed: &[&PendingProposal]) -> Resu
 /// Warns of the rows of `keymesh status` that these decisions would lose in a document.
 pub(crate) fn warn(env: &Env, before: &DocumentState, decisions: &[&Body]) {
     let Some(basis) = decisions.iter().filter_map(|decision| Basis::of(decision)).max() else { return };
-    let (around, seen) = match (basis == Basis::Nodes).then(|| query_nodes(env)) {
-        Some(Ok((_, nodes))) => (surroundings(&nodes, Default::default(), env.now()), observations(&nodes)),
-        Some(Err(_)) | None => {
-            (Surroundings { up: before.serving_nodes(), ..Surroundings::default() }, Observations::default())
-        }
+    let nodes = (basis == Basis::Nodes).then(|| query_nodes(env).ok()).flatten().map(|(_, nodes)| nodes);
+    let (around, seen) = match &nodes {
+        Some(nodes) => (surroundings(nodes, Default::default(), env.now()), observations(nodes)),
+        None => (Surroundings { up: before.serving_nodes(), ..Surroundings::default() }, Observations::default()),
     };
     let mut lost = Reserves::of(before, &around).lost_by(decisions, &seen);
     // A node that leaves the mesh also leaves its tenants.
     let removals: Vec<&Body> = decisions.iter().copied().filter(|body| matches!(body, Body::RemoveNode(_))).collect();
     if !removals.is_empty() {
+        let mut checked = BTreeSet::new();
         for read in own_tenants(env).into_iter().filter_map(|(_, read)| read.ok()) {
+            checked.insert(read.held.document.id());
             lost.extend(Reserves::of_tenant(read.held.tenant(), &around).lost_by(&removals, &seen));
         }
+        warn_of_unchecked_tenants(env, &nodes.unwrap_or_default(), &checked);
     }
     // Each node has a provider, so the same result for both needs only one warning.
     lost.dedup_by(|next, one| {
@@ -88,5 +91,22 @@ pub(crate) fn warn(env: &Env, before: &DocumentState, decisions: &[&Body]) {
         };
         let (subject, noun) = (subject.unwrap_or_default(), loss.noun());
         env.warn(kind, printable(&format!("after this change, {subject} cannot spare one {noun}: {reason}{advice}")));
+    }
+}
+
+/// Names the tenants on the nodes that a removal may harm without a warning.
+fn warn_of_unchecked_tenants(env: &Env, nodes: &[NodeReport], checked: &BTreeSet<DocumentId>) {
+    let mut names = BTreeSet::new();
+    for status in nodes.iter().filter_map(NodeReport::status) {
+        let tenants = status.documents.iter().filter(|held| held.document != status.mesh.into());
+        names.extend(tenants.filter(|held| !checked.contains(&held.document)).map(|held| held.name.clone()));
+    }
+    if !names.is_empty() {
+        let warning = format!(
+            "tenants that were not checked: {}. Their keys no longer open if too few of their custodians stay. To check one \
+             that you may read, add --tenant NAME; ask the admins of the others",
+            abridged(&Vec::from_iter(names))
+        );
+        env.warn(WarningKind::LostRedundancy, printable(&warning));
     }
 }

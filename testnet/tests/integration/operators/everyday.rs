@@ -8,6 +8,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::sync::{Arc, Once};
+use std::time::Duration;
 
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::{self, NodeSelection};
@@ -591,4 +592,23 @@ fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
     assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
     let said = fixture.run_among(&[0, 1], &admin, 0, "node remove n3 --as @people/admin.key").to_string();
     assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
+}
+
+#[test]
+fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
+    let binaries = Binaries::build().expect("the programs");
+    let fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
+    let net = &fixture.0.net;
+    fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
+    let (mesh, door, founder) = (net.mesh.expect("an id"), net.nodes[0].addresses.door, fixture.colleague("founder"));
+    fixture.run(&founder, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
+    let stopped = [net.at("aws-2"), net.at("gcp-2")];
+    net.kill(&stopped);
+    let running = Vec::from_iter(net.all().into_iter().filter(|node| !stopped.contains(node)));
+
+    let said = fixture.run_among(&running, &founder, 0, "node remove aws-2 --as @people/founder.key").to_string();
+    assert!(said.contains("tenants that were not checked: acme."), "{said}");
+    let said = fixture.run_among(&running, &net.cli_as("admin"), 0, "node remove aws-2 gcp-2").to_string();
+    assert!(said.contains("3 of 5 custodians can contribute") && !said.contains("4 of 5 custodians"), "{said}");
+    assert!(!said.contains("were not checked"), "{said}");
 }
