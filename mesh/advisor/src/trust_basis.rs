@@ -99,7 +99,12 @@ fn trust_basis(
             && !graph.precedes(**other, index)
             && !graph.precedes(index, **other)
     };
-    let (present, former) = authority.support(index).persons.into_iter().partition(|who| tenant.is_admin(who));
+    let mut supporters = authority.support(index).persons;
+    // A denial takes effect without a block, so its signature would count as that of a waiting proposal, which expires.
+    if body.endorsement_rule() == EndorsementRule::Single {
+        supporters.insert(entries[index].statement.author());
+    }
+    let (present, former) = supporters.into_iter().partition(|who| tenant.is_admin(who));
     let admins = tenant.admins.len();
     let needed = match body.endorsement_rule() {
         EndorsementRule::Single => 1,

@@ -105,10 +105,25 @@ fn reasons(weak: &TrustBasis, names: &Names) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_wire::body::Body;
     use keymesh_wire::ids::{PrincipalId, StatementId};
 
     use super::*;
+    use crate::testing::document::{TestDocument, key_of, person};
     use crate::testing::golden::assert_matches;
+
+    #[test]
+    fn a_denial_keeps_the_support_of_its_author_after_a_month() {
+        let mut tenant = TestDocument::tenant(1);
+        tenant.make_block();
+        tenant.sign("ann", &Body::SuspendAdmin(key_of("cem").principal()));
+        tenant.make_block();
+        let later = 40 * 24 * 60 * 60 * 1000;
+        tenant.sign_at("ann", later, &Body::AddAdmin(person("dan")));
+        tenant.make_block_at(later);
+        let report = TrustBasisReport::of(&tenant.document, &Names::default());
+        assert!(report.checked > 0 && !report.is_bad(), "{report:?}");
+    }
 
     #[test]
     fn decisions() {
