@@ -24,12 +24,13 @@ const INSTANCE: &str = "aws:123456789012:i-0abc0abc0abc0abc0";
 const NO_VOTE: (&str, &str) = ("final_after_ms = 1000", "final_after_ms = 0");
 
 /// The tenants of the stored meshes, oldest first, each with the file that lists its keys.
-const TENANTS: [(&str, &str); 5] = [
+const TENANTS: [(&str, &str); 6] = [
     ("acme", "expected-keys.json"),
     ("other", "expected-keys-other.json"),
     ("third", "expected-keys-third.json"),
     ("fourth", "expected-keys-fourth.json"),
     ("fifth", "expected-keys-fifth.json"),
+    ("sixth", "expected-keys-sixth.json"),
 ];
 
 /// The stored approvals last at least until this time after 1970, which is 2027-01-21.
@@ -199,6 +200,14 @@ const CORRECTED: &[Corrected] = &[
 /// From level 6 on, a file's steps share one statement. Scripts for 0.4.0 rely on its kind.
 const SINGLE_PROPOSAL_OF_A_FILE: &str = ": /steps[]/statements[]/kind=set-quota is not among";
 
+/// The commands of the second release's scripts whose results change when its stored approval ends.
+const WITH_THE_APPROVAL: [&str; 4] = [
+    "keymesh tenant show",
+    "keymesh policy explain i-0abc0abc0abc0abc0",
+    "keymesh-agent key get payments/vault/db-1 --reveal --class quorum",
+    "keymesh-agent volume unlock --file adopted.img --test",
+];
+
 /// Commands that a release did not accept may work today.
 const REFUSED_LINE: i32 = 2;
 
@@ -212,11 +221,17 @@ fn scripts_still_work(binaries: &Binaries, release: &str, upgrade: &[&str]) {
     let today = outputs::record(binaries, &archive(release), &lines).expect("the commands run");
     let (upgraded, today) = today.split_at(upgrade.len());
     assert!(upgraded.iter().all(|one| one.status == Some(0)), "{upgraded:?}");
+    let has_no_approval = release == "bcc8842" && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL;
     let broken = before.iter().zip(today).filter_map(|(before, today)| {
         let line = before.line.join(" ");
         let is_corrected = CORRECTED.iter().any(|one| line.starts_with(one.line) && today.status == Some(one.status));
         let is_new = before.status == Some(REFUSED_LINE) && today.status == Some(0);
-        if is_corrected || is_new { None } else { Some(format!("{line}: {}", before.missing_in(today)?)) }
+        let is_outdated = has_no_approval && WITH_THE_APPROVAL.contains(&line.as_str());
+        if is_corrected || is_new || is_outdated {
+            None
+        } else {
+            Some(format!("{line}: {}", before.missing_in(today)?))
+        }
     });
     let broken: Vec<String> = broken.filter(|broken| !broken.contains(SINGLE_PROPOSAL_OF_A_FILE)).collect();
     assert!(broken.is_empty(), "scripts for {release} break:\n{}", broken.join("\n"));
@@ -261,8 +276,11 @@ done
 for admin in ann bob; do keymesh backup activate r?/invite.json --as $admin.key; done
 for admin in ann bob; do keymesh backup resubmit --waive cid --as $admin.key; done
 for tenant in $tenants; do
-    keymesh --tenant $tenant root recover --to "2 of r1 r2 r3" --request $tenant.request
-    [ -e $tenant.request ] || keymesh --tenant $tenant root recover --to "2 of r1 r2 r3" --request $tenant.request --as bob.key
+    request=(--tenant $tenant root recover --to "2 of r1 r2 r3" --request $tenant.request)
+    # Of several roots, this recovers the newest.
+    [ ! -e $tenant/holders.id ] || request+=(--set "$(cat $tenant/holders.id)")
+    keymesh "${request[@]}"
+    [ -e $tenant.request ] || keymesh "${request[@]}" --as bob.key
     for holder in hanna hugo; do keymesh holder open $tenant.request --holder $holder.holder-key; done
     keymesh --tenant $tenant root recover --request $tenant.request $tenant-*.answer
 done
@@ -285,21 +303,34 @@ fn opens_completely(release: &str, tenants: &[(&str, &str)]) -> Stored {
         stored.until_as_before(&["--tenant", tenant, "key", "list"], &stored.expected(file));
     }
     for volume in ["data.img", "adopted.img"] {
-        let file = stored.0.folder.join(volume);
-        let line = ["volume", "unlock", "--test", "--file", &file.to_string_lossy()];
-        let mut opened = stored.0.agent.run(line).expect("the agent runs");
-        if !opened.succeeded() && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL {
-            let (context, approver) = (stored.0.folder.join("context.toml"), stored.0.folder.join("lea.key"));
-            let options = ["--context".as_ref(), context.as_os_str(), "--as".as_ref(), approver.as_os_str()];
-            let approver = Tool::new(&binaries.keymesh, &stored.0.folder.join("commands.log")).with(options);
-            let approved = approver.run(["--timeout=30s", "approval", "approve", INSTANCE]).expect("the command runs");
+        let path = |name: &str| stored.0.folder.join(name).display().to_string();
+        let line = ["volume", "unlock", "--test", "--file", &path(volume)];
+        let log = stored.0.folder.join("commands.log");
+        if volume == "adopted.img" && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL {
+            let options = ["--wait=10", "--config", &path("agent.toml"), "--identity", &path("agent.key")];
+            if Tool::new(&binaries.agent, &log).with(options).run(line).expect("the agent runs").succeeded() {
+                continue;
+            }
+            // Without `--uses`, the approval can be for the request that has just ended.
+            let options = ["--timeout=30s", "--context", &path("context.toml"), "--as", &path("lea.key")];
+            let approver = Tool::new(&binaries.keymesh, &log).with(options);
+            let approved = approver.run(["approval", "approve", INSTANCE, "--uses=1"]).expect("the command runs");
             assert!(approved.succeeded(), "{}", approved.stderr);
-            opened = stored.0.agent.run(line).expect("the agent runs");
         }
+        let opened = stored.0.agent.run(line).expect("the agent runs");
         assert!(opened.succeeded(), "{volume}: {}", opened.stderr);
     }
     stored.0.lose_nodes();
     stored
+}
+
+/// Merges a continuous backup of a stored mesh, and returns the path of the result.
+fn merge(stored: &Stored, directory: &str) -> String {
+    let [source, holder, out] =
+        [directory, "safe.holder-key", "merged.backup"].map(|name| stored.0.folder.join(name).display().to_string());
+    let line = ["backup", "merge", &source, "--holder", &holder, "--out", &out, "--offline"];
+    stored.0.people.json(line).expect("merged");
+    out
 }
 
 /// Restores a backup of a stored mesh, and then runs `checks`.
@@ -340,22 +371,29 @@ done"#;
 
 #[test]
 fn the_sixth_release_is_compatible_and_its_continuous_backup_restores() {
-    let stored = opens_completely("45b5bd4", &TENANTS);
-    let [source, holder, out] =
-        ["continuous", "safe.holder-key", "merged.backup"].map(|name| stored.0.folder.join(name).display().to_string());
-    stored
-        .0
-        .people
-        .json(["backup", "merge", &source, "--holder", &holder, "--out", &out, "--offline"])
-        .expect("merged");
+    let stored = opens_completely("45b5bd4", &TENANTS[..5]);
     // Only the later segments have this disk's key. With its cloud, the machine can renew a membership that has ended.
     let latest_disk = r#"
 keymesh-metadata --authority authority --cloud azure --listen 127.0.0.1:7651 --region westeurope --zone 1 \
     --account 00000000-1111-4222-8333-555555555555 --instance 00000000-1111-4222-8333-000000000051 &> vm-1.log &
 keymesh-agent --config fifth/vm-1/agent.toml --metadata 127.0.0.1:7651 volume unlock --test --file fifth/vm-1/disk.img"#;
-    restore(&stored, &out, "acme fifth", latest_disk);
+    restore(&stored, &merge(&stored, "continuous"), "acme fifth", latest_disk);
     drop(stored);
     scripts_still_work(&Binaries::build().expect("the programs"), "45b5bd4", &[]);
+}
+
+/// This is the sixth release's mesh after an upgrade, with the new tenant `sixth`. Its root was replaced, and its holders passed a
+/// drill. The volume of `sixth/db-6` moved to the new root. `context.audit` has the log of the removed node n4, and
+/// `sixth/declared` has the files that declare a disk with `--grow` and `--copy-files`.
+#[test]
+fn the_seventh_release_is_compatible_and_its_continuous_backup_restores() {
+    let stored = opens_completely("330e5ec", &TENANTS);
+    let under_the_new_root = r#"
+keymesh-agent --config sixth/db-6/agent.toml volume unlock --test --file sixth/db-6/disk.img
+keymesh-agent --config sixth/db-6/agent.toml key get "$(cat sixth/db-6/disk.id)" --reveal | cmp - sixth/db-6/disk.value"#;
+    restore(&stored, &merge(&stored, "sixth/continuous"), "acme sixth", under_the_new_root);
+    drop(stored);
+    scripts_still_work(&Binaries::build().expect("the programs"), "330e5ec", &[]);
 }
 
 #[test]
