@@ -15,6 +15,7 @@ pub(crate) mod suggestion;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use keymesh_mesh::state::departures::Standing;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, HardwareTerm, NodeCard, RootSpec};
@@ -270,7 +271,7 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
             }
             _ => {
                 let names = principal_names(env, tenant);
-                let silent = silent_nodes(env, &read.held);
+                let silent = &silent_nodes(env, &read.held) | &removed_nodes(env, &read.held);
                 let mut status = RootStatus::of(&read.held.document, tenant, &names, env.now(), &silent);
                 status.waited_ms =
                     wait.map(|_| u64::try_from(env.platform.since(started).as_millis()).unwrap_or(u64::MAX));
@@ -278,6 +279,13 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
             }
         }
     }
+}
+
+/// Returns the tenant's nodes that have left the mesh. They cannot contribute, even if they still return the document.
+pub(crate) fn removed_nodes(env: &Env, held: &FetchedDocument) -> BTreeSet<NodeId> {
+    let Ok(mesh) = env.mesh_document() else { return BTreeSet::new() };
+    let has_left = |node: &NodeId| matches!(mesh.document.standing(node), Standing::StillVotes | Standing::Removed);
+    held.tenant().nodes.keys().copied().filter(has_left).collect()
 }
 
 /// Returns the nodes that accept connections but did not return the document.

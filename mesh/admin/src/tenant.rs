@@ -33,9 +33,10 @@ use crate::session::names::{self, principal_names};
 use crate::session::node_levels::{founders_adoption, founders_choice};
 use crate::session::{author, partial_tenant, tenant_lookup};
 use crate::text::Render;
-use crate::text::format::count;
+use crate::text::format::{count, list_words};
 use crate::text::natural_order::natural_key;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// A tenant to create. Nodes are given by name or id.
 #[derive(Debug, Clone, Default)]
@@ -130,7 +131,16 @@ fn show_part<T>(env: &Env, present: impl Fn(ShownTenant<'_>) -> T) -> Result<T, 
 pub fn trust_report(env: &Env, name: Option<&str>) -> Result<TrustReport, AdminError> {
     let read = connect::tenant_document(env, name, NodeSelection::All)?;
     let (document, tenant) = (&read.held.document, read.held.tenant());
-    Ok(TrustReport::of(document, tenant, &principal_names(env, tenant), env.now()))
+    let (names, removed) = (principal_names(env, tenant), crate::root::removed_nodes(env, &read.held));
+    if !removed.is_empty() {
+        let warning = format!(
+            "{} left the mesh, but this report still counts every node of the tenant; `keymesh root status` shows how many \
+             custodians can fail now",
+            list_words(&names.sorted(&removed))
+        );
+        env.warn(WarningKind::LostRedundancy, warning);
+    }
+    Ok(TrustReport::of(document, tenant, &names, env.now()))
 }
 
 /// Finds decisions that the current admins do not support.

@@ -592,6 +592,8 @@ fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
     assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
     let said = fixture.run_among(&[0, 1], &admin, 0, "node remove n3 --as @people/admin.key").to_string();
     assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
+    let status = fixture.run_among(&[0, 1], &admin, 0, "root status --as @people/admin.key");
+    assert_eq!(status["roots"][0]["committees"][0]["silent"], serde_json::json!(["n3"]), "n3 still runs: {status}");
 }
 
 #[test]
@@ -611,4 +613,8 @@ fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
     let said = fixture.run_among(&running, &net.cli_as("admin"), 0, "node remove aws-2 gcp-2").to_string();
     assert!(said.contains("3 of 5 custodians can contribute") && !said.contains("4 of 5 custodians"), "{said}");
     assert!(!said.contains("were not checked"), "{said}");
+    let status = fixture.run_among(&running, &net.cli_as("admin"), 0, "root status --tenant acme");
+    assert_eq!(status["roots"][0]["committees"][0]["silent"], serde_json::json!(["aws-2", "gcp-2"]), "{status}");
+    let report = fixture.run_among(&running, &net.cli_as("admin"), 0, "tenant trust-report acme");
+    assert!(report["command_warnings"].to_string().contains("aws-2 and gcp-2 left the mesh"), "{report}");
 }
