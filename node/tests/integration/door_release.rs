@@ -204,10 +204,11 @@ fn three_nodes_create_a_root_and_release_keys_to_authorised_agents() {
 
     // The custodians evaluate the evidence, not the node that gets the request. Their most common answer is
     // returned.
+    let without_evidence = RequestId::from_bytes([77; 16]);
     let enrolment = EnrolmentRequest {
         suite: Suite::V1,
         tenant: tenant.id,
-        request: RequestId::from_bytes([77; 16]),
+        request: without_evidence,
         agent: agent.principal(),
         issued: wall(),
         evidence: b"none".to_vec(),
@@ -224,12 +225,17 @@ fn three_nodes_create_a_root_and_release_keys_to_authorised_agents() {
     });
     assert_eq!((said.status, said.error().code), (400, Code::EvidenceInvalid));
 
+    // A custodian may also have refused an earlier enrolment, because it did not know the launcher yet.
+    let refused_enrolments = |page: &AuditPage| {
+        let records = page.records.iter().map(|entry| &entry.record).filter(|one| one.request == without_evidence);
+        records.filter(|one| (one.kind, one.outcome) == (AuditKind::Enrolment, Outcome::Refused)).count()
+    };
+
     // The operator sees the reasons. There is one record for each blind release and none for its retries, except for
     // the one that another sharing answered.
     let page = eventually("the records of all requests", || {
         let page = records(&tenant);
-        let is_complete = count(&page, AuditKind::QuorumPartial, Outcome::Allowed) > 4
-            && count(&page, AuditKind::Enrolment, Outcome::Refused) > 0;
+        let is_complete = count(&page, AuditKind::QuorumPartial, Outcome::Allowed) > 4 && refused_enrolments(&page) > 0;
         is_complete.then_some(page)
     });
     assert!(page.verified, "{page:?}");
@@ -255,7 +261,7 @@ fn three_nodes_create_a_root_and_release_keys_to_authorised_agents() {
     let revocation = state.denial_of(&identity(102).principal(), &instance_name("i-3")).expect("revoked");
     assert!(reason(3).contains(&revocation.statement.to_string()), "{}", reason(3));
     assert_eq!(reason(4), RefusalReason::NotBound.to_string());
-    assert!((1..=enrolments).contains(&count(&page, AuditKind::Enrolment, Outcome::Refused)));
+    assert!((1..=enrolments).contains(&refused_enrolments(&page)), "{page:?}");
     assert!((201..=requests).contains(&count(&page, AuditKind::Release, Outcome::Allowed)));
     assert_eq!(count(&page, AuditKind::QuorumPartial, Outcome::Allowed), 4 + 1);
 
