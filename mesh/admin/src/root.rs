@@ -15,7 +15,6 @@ pub(crate) mod suggestion;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keymesh_mesh::state::departures::Standing;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, HardwareTerm, NodeCard, RootSpec};
@@ -45,6 +44,7 @@ use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::view::View;
+use crate::warning::WarningKind;
 
 /// Proposes a root. Without committees in `texts`, chooses the custodians of the tenant's first root.
 pub fn create(
@@ -80,10 +80,10 @@ pub fn create(
         layout,
     };
     if let Some(known) = equal_root(&changes.held.document, &body) {
-        ensure_unfenced(tenant, &names, unattested(&tenant.roots[&known]))?;
+        ensure_usable(tenant, &names, unattested(&tenant.roots[&known]))?;
         return Ok(Plan::done(report(known, &changes.held, warnings).outcome(SentReport::default())));
     }
-    ensure_unfenced(tenant, &names, specs.iter().flat_map(|spec| &spec.members))?;
+    ensure_usable(tenant, &names, specs.iter().flat_map(|spec| &spec.members))?;
     let mut impact = Vec::new();
     if is_suggested {
         suggestion::ensure_first(&changes.held.document, &body)?;
@@ -133,19 +133,23 @@ fn unattested(root: &Root) -> impl Iterator<Item = &NodeId> {
     unfinished.flat_map(|committee| committee.spec.members.iter().filter(|node| !committee.attested.contains(node)))
 }
 
-/// Returns an error if two machines used the identity of one of the custodians that are to get a share.
-fn ensure_unfenced<'n>(
+/// Returns an error if one of the custodians that are to get a share is permanently fenced, or has left the mesh.
+fn ensure_usable<'n>(
     tenant: &TenantState,
     names: &Names,
     awaited: impl Iterator<Item = &'n NodeId>,
 ) -> Result<(), AdminError> {
-    let fenced: BTreeSet<&NodeId> = awaited.filter(|node| tenant.cloned.contains(node)).collect();
-    if fenced.is_empty() {
-        return Ok(());
-    }
-    let fenced = list_words(&names.sorted(fenced));
-    Err(AdminError::usage(format!("{fenced} cannot get a share, because two machines used the same identity"))
-        .hint(format!("name a committee without {fenced}")))
+    let (fenced, mut removed): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+        awaited.partition(|node| tenant.cloned.contains(node));
+    removed.retain(|node| names.is_removed(node));
+    let (refused, reason) = match (fenced.is_empty(), removed.is_empty()) {
+        (true, true) => return Ok(()),
+        (false, _) => (&fenced, "two machines used the same identity"),
+        (true, false) => (&removed, "a custodian has to be a node of the mesh"),
+    };
+    let [refused, all] = [refused, &(&fenced | &removed)].map(|nodes| list_words(&names.sorted(nodes)));
+    Err(AdminError::usage(format!("{refused} cannot get a share, because {reason}"))
+        .hint(format!("name a committee without {all}")))
 }
 
 /// What `keymesh root create` adds to the JSON of its statement.
@@ -227,7 +231,10 @@ fn warnings(committees: &[Committee]) -> Vec<String> {
     });
     let alone = layout::providers_that_open_alone(committees);
     let fenced = layout::members_that(committees, |member| member.fenced);
+    let gone = layout::members_that(committees, |member| !member.placed);
     [
+        (!gone.is_empty())
+            .then(|| format!("{} left the tenant or the mesh, and cannot use a share", list_words(&gone))),
         (!fenced.is_empty()).then(|| {
             format!("{} cannot use a share, because two machines used the same identity", list_words(&fenced))
         }),
@@ -271,7 +278,8 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
             }
             _ => {
                 let names = principal_names(env, tenant);
-                let silent = &silent_nodes(env, &read.held) | &removed_nodes(env, &read.held);
+                warn_of_removed_custodians(env, tenant, &names);
+                let silent = silent_nodes(env, &read.held);
                 let mut status = RootStatus::of(&read.held.document, tenant, &names, env.now(), &silent);
                 status.waited_ms =
                     wait.map(|_| u64::try_from(env.platform.since(started).as_millis()).unwrap_or(u64::MAX));
@@ -281,11 +289,18 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
     }
 }
 
-/// Returns the tenant's nodes that have left the mesh. They cannot contribute, even if they still return the document.
-pub(crate) fn removed_nodes(env: &Env, held: &FetchedDocument) -> BTreeSet<NodeId> {
-    let Ok(mesh) = env.mesh_document() else { return BTreeSet::new() };
-    let has_left = |node: &NodeId| matches!(mesh.document.standing(node), Standing::StillVotes | Standing::Removed);
-    held.tenant().nodes.keys().copied().filter(has_left).collect()
+/// Says what to do about custodians that operators have removed from the mesh.
+pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
+    let custodians = tenant.needed_roots().flat_map(|root| root.committees.iter().flat_map(|one| &one.spec.members));
+    let removed = BTreeSet::from_iter(custodians.filter(|node| names.is_removed(node) && !tenant.lost.contains(node)));
+    if !removed.is_empty() {
+        let warning = format!(
+            "{} left the mesh, and can no longer act as a custodian. Move the root with `keymesh root reshare`. If too few \
+             custodians are left for that, operators can run `keymesh node admit` again for a node that was not stolen",
+            list_words(&names.sorted(removed))
+        );
+        env.warn(WarningKind::LostRedundancy, warning);
+    }
 }
 
 /// Returns the nodes that accept connections but did not return the document.

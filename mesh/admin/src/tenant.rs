@@ -33,10 +33,9 @@ use crate::session::names::{self, principal_names};
 use crate::session::node_levels::{founders_adoption, founders_choice};
 use crate::session::{author, partial_tenant, tenant_lookup};
 use crate::text::Render;
-use crate::text::format::{count, list_words};
+use crate::text::format::count;
 use crate::text::natural_order::natural_key;
 use crate::text::view::View;
-use crate::warning::WarningKind;
 
 /// A tenant to create. Nodes are given by name or id.
 #[derive(Debug, Clone, Default)]
@@ -131,15 +130,8 @@ fn show_part<T>(env: &Env, present: impl Fn(ShownTenant<'_>) -> T) -> Result<T, 
 pub fn trust_report(env: &Env, name: Option<&str>) -> Result<TrustReport, AdminError> {
     let read = connect::tenant_document(env, name, NodeSelection::All)?;
     let (document, tenant) = (&read.held.document, read.held.tenant());
-    let (names, removed) = (principal_names(env, tenant), crate::root::removed_nodes(env, &read.held));
-    if !removed.is_empty() {
-        let warning = format!(
-            "{} left the mesh, but this report still counts every node of the tenant; `keymesh root status` shows how many \
-             custodians can fail now",
-            list_words(&names.sorted(&removed))
-        );
-        env.warn(WarningKind::LostRedundancy, warning);
-    }
+    let names = principal_names(env, tenant);
+    crate::root::warn_of_removed_custodians(env, tenant, &names);
     Ok(TrustReport::of(document, tenant, &names, env.now()))
 }
 

@@ -1,6 +1,6 @@
 //! Names of persons and nodes, for output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState};
@@ -19,7 +19,11 @@ pub fn gateway_name(agent: &PrincipalId) -> String {
 
 /// Names of principals, from documents.
 #[derive(Debug, Clone, Default)]
-pub struct Names(BTreeMap<PrincipalId, String>);
+pub struct Names {
+    by_id: BTreeMap<PrincipalId, String>,
+    /// The nodes that have left the mesh. A tenant's document does not show this, just as it lacks their names.
+    removed_nodes: BTreeSet<NodeId>,
+}
 
 impl Names {
     /// Returns the names of the mesh's operators and nodes.
@@ -29,42 +33,58 @@ impl Names {
 
     /// Adds the names of the mesh's operators and nodes.
     pub fn with_mesh(mut self, mesh: &MeshState) -> Self {
-        self.0.extend(mesh.admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())));
-        self.0.extend(mesh.nodes.iter().map(|(id, card)| (*id, card.name.clone())));
+        self.by_id.extend(mesh.admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())));
+        self.by_id.extend(mesh.nodes.iter().map(|(id, card)| (*id, card.name.clone())));
         self
     }
 
     /// Returns the names of a document's admins.
     pub fn of_admins(admins: &BTreeMap<PrincipalId, Admin>) -> Self {
-        Self(admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())).collect())
+        Self { by_id: admins.iter().map(|(id, admin)| (*id, admin.person.name.clone())).collect(), ..Self::default() }
     }
 
     /// Adds the names of a tenant's admins and holders of roles.
     pub fn with_tenant(mut self, tenant: &PartialState) -> Self {
-        self.0.extend(tenant.grants().iter().map(|grant| (grant.principal, grant.name.clone())));
-        self.0.extend(tenant.admins().iter().map(|(id, admin)| (*id, admin.person.name.clone())));
+        self.by_id.extend(tenant.grants().iter().map(|grant| (grant.principal, grant.name.clone())));
+        self.by_id.extend(tenant.admins().iter().map(|(id, admin)| (*id, admin.person.name.clone())));
         self
     }
 
     /// Adds one name, unless the principal has one.
     pub fn with(mut self, id: PrincipalId, name: String) -> Self {
-        self.0.entry(id).or_insert(name);
+        self.by_id.entry(id).or_insert(name);
         self
+    }
+
+    /// Adds nodes that have left the mesh.
+    #[doc(hidden)]
+    pub fn with_removed_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        self.removed_nodes.extend(nodes);
+        self
+    }
+
+    /// Returns true if the node is known to have left the mesh.
+    #[doc(hidden)]
+    pub fn is_removed(&self, node: &NodeId) -> bool {
+        self.removed_nodes.contains(node)
     }
 
     /// Returns the name, or a prefix of the id if there is none.
     pub fn name(&self, id: &PrincipalId) -> String {
-        self.0.get(id).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(id))
+        self.by_id.get(id).filter(|name| !name.is_empty()).cloned().unwrap_or_else(|| short(id))
     }
 
     /// Returns the name with the full id. Use it where a name alone could mislead, because the proposer chooses it.
     pub fn with_id(&self, id: &PrincipalId) -> String {
-        self.0.get(id).filter(|name| !name.is_empty()).map_or_else(|| id.to_string(), |name| format!("{name} ({id})"))
+        self.by_id
+            .get(id)
+            .filter(|name| !name.is_empty())
+            .map_or_else(|| id.to_string(), |name| format!("{name} ({id})"))
     }
 
     /// Returns all principals with this name.
     pub fn called<'n>(&'n self, name: &'n str) -> impl Iterator<Item = PrincipalId> + 'n {
-        self.0.iter().filter(move |(_, known)| *known == name).map(|(id, _)| *id)
+        self.by_id.iter().filter(move |(_, known)| *known == name).map(|(id, _)| *id)
     }
 
     /// Returns several names in natural order.

@@ -8,22 +8,23 @@ use std::time::Duration;
 use keymesh_advisor::root_options;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan};
+use crate::report::layout::Committee;
 use crate::report::removed_nodes::{keep_running, lacking_ciphertexts};
 use crate::report::{fault_tolerance, trust_report, waiting_for};
-use crate::session::change_set::{ChangeSet, SubmitReport};
+use crate::session::change_set::{BaseState as _, ChangeSet, SubmitReport};
 use crate::session::connect::{self, FetchedDocument};
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
 use crate::session::node_reports::query_nodes;
-use crate::session::presence;
-use crate::session::tenant_lookup::own_tenants;
+use crate::session::tenant_lookup::{OwnTenant, own_tenants};
+use crate::session::{lost_redundancy, presence};
 use crate::text::format::list_words;
 use crate::warning::WarningKind;
 
@@ -50,12 +51,11 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
     let me = changes.signer.principal();
     let names = list_words(&cards.iter().map(|card| card.name.clone()).collect::<Vec<_>>());
-    let members: Vec<&NodeCard> =
-        cards.iter().filter(|card| changes.held.mesh().nodes.contains_key(&card.node)).collect();
-    let mut impact = Vec::new();
-    if !members.is_empty() {
-        let gone = members.iter().map(|card| card.node).collect();
-        ensure_others_can_decide(env, &changes.held, &gone)?;
+    let is_member = |node: &NodeId| changes.held.mesh().nodes.contains_key(node);
+    let gone: BTreeSet<NodeId> = cards.iter().map(|card| card.node).filter(is_member).collect();
+    let (tenants, mut impact) = (own_tenants(env), Vec::new());
+    if !gone.is_empty() {
+        ensure_others_can_decide(env, &changes.held, &tenants, &gone)?;
         impact.push(format!("remove {names}"));
         warn_of_missing_ciphertexts(env, &gone);
     }
@@ -69,11 +69,23 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
             Some(_) => {}
             None => drop(changes.add(env, &Body::RemoveNode(card.node))?),
         }
-        let (held, unknown) = shares_at(env, card, &cards);
+        let (held, unknown) = shares_at(env, &tenants, card, &cards);
         removed.push(RemovedNode { node: card.node, name: card.name.clone(), shares: held.len() });
         shares.extend(held);
         unread.extend(unknown);
     }
+    // A plan warns only of what it signs, but a removal that this operator has proposed can still take effect.
+    if changes.unsent().next().is_none() {
+        let waiting = Vec::from_iter(gone.into_iter().map(Body::RemoveNode));
+        lost_redundancy::warn(env, changes.held.document.state(), &Vec::from_iter(&waiting));
+    }
+    let node = if cards.len() == 1 { &names } else { "one of them" };
+    let note = shares.is_empty().then(|| {
+        format!(
+            "If {node} holds a share of a tenant's root, that tenant's admins should give it to another node: `keymesh \
+             tenant show` lists shares, `keymesh root reshare` moves them"
+        )
+    });
     Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
         let sent = changes.send_everything(env)?;
         let what = match sent.statements.is_empty() {
@@ -81,13 +93,6 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
             false if sent.is_effective() => "removed",
             false => "proposed to remove",
         };
-        let note = shares.is_empty().then(|| {
-        let node = if cards.len() == 1 { &names } else { "one of them" };
-        format!(
-            "If {node} holds a share of a tenant's root, that tenant's admins should give it to another node: `keymesh \
-             tenant show` lists shares, `keymesh root reshare` moves them"
-        )
-    });
         let votes = sent.is_effective().then(|| describe_votes(env, &sent, &cards));
         let warnings: Vec<String> = shares.iter().chain(&unread).cloned().collect();
         let outcome = sent.outcome(format!("{what} {names}")).warnings(&warnings).notes(note).notes(votes);
@@ -112,8 +117,33 @@ pub fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeC
     Ok(names::nodes(&all, nodes)?.into_iter().cloned().collect())
 }
 
-/// Returns an error if the nodes that stay could not decide about the mesh or about a root, although they can now.
-fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<NodeId>) -> Result<(), AdminError> {
+/// Returns an error if these proposals remove nodes that the others need. They may not have needed them when that was proposed.
+pub(crate) fn ensure_endorsable(
+    env: &Env,
+    held: &FetchedDocument,
+    proposals: &[StatementId],
+) -> Result<(), AdminError> {
+    let Some(mesh) = held.document.mesh() else { return Ok(()) };
+    let removed = |id: &StatementId| match held.find(id)?.body()? {
+        Body::RemoveNode(node) if mesh.nodes.contains_key(node) => Some(*node),
+        _ => None,
+    };
+    let gone: BTreeSet<NodeId> = proposals.iter().filter_map(removed).collect();
+    if gone.is_empty() {
+        return Ok(());
+    }
+    ensure_others_can_decide(env, held, &own_tenants(env), &gone)?;
+    warn_of_missing_ciphertexts(env, &gone);
+    Ok(())
+}
+
+/// Returns an error if the nodes that stay could not decide about the mesh, or open or change a root, although they can now.
+fn ensure_others_can_decide(
+    env: &Env,
+    mesh: &FetchedDocument,
+    tenants: &[OwnTenant],
+    gone: &BTreeSet<NodeId>,
+) -> Result<(), AdminError> {
     let state = mesh.mesh();
     if state.nodes.keys().all(|node| gone.contains(node)) {
         return Err(AdminError::usage("the mesh would have no nodes left, and nobody could admit others")
@@ -128,28 +158,34 @@ fn ensure_others_can_decide(env: &Env, mesh: &FetchedDocument, gone: &BTreeSet<N
         return Err(AdminError::usage("too few of the other nodes that vote on changes of the mesh answer")
             .hint("start them, or remove those first; see `keymesh mesh voters`"));
     }
-    for (name, read) in own_tenants(env) {
+    for (name, read) in tenants {
         // The command reports tenants that it cannot read.
         let Ok(read) = read else { continue };
         let tenant = read.held.tenant();
+        let names = principal_names(env, tenant);
         for root in tenant.kept_roots() {
-            // The custodians of a retired root only open keys.
-            let needed = |quorum: Quorum| if root.retired { quorum.to_open() } else { quorum.to_agree() };
-            let mut committees = root.committees.iter().map(|committee| &committee.spec);
-            if let Some(place) =
-                committees.position(|spec| stops(&spec.members, gone, &running, |_| needed(spec.quorum())))
-            {
-                let hint = match root.replaced_by {
-                    Some(_) => {
-                        format!("its replaced root still needs them: keymesh root replace --status --tenant {name}")
-                    }
-                    None => format!(
-                        "first give its root to other nodes: keymesh root reshare --tenant {name}{}",
-                        root_options::of(tenant, root, place)
-                    ),
-                };
-                return Err(AdminError::usage(format!("too few custodians of tenant {name} would be left")).hint(hint));
-            }
+            let is_stopped = |committee: &Committee| {
+                let able = committee.members.iter().filter(|member| member.can_contribute());
+                let able = Vec::from_iter(able.map(|member| member.node));
+                let falls_below = |needed: usize| stops(&able, gone, &running, |_| needed);
+                // The custodians of a retired root only open keys.
+                falls_below(committee.quorum().to_open()) || !root.retired && falls_below(committee.quorum().to_agree())
+            };
+            let Some(place) = trust_report::layout_of(root, tenant, &names).iter().position(is_stopped) else {
+                continue;
+            };
+            let remedy = match root.replaced_by {
+                Some(_) => format!("its replaced root still needs them: keymesh root replace --status --tenant {name}"),
+                None => format!(
+                    "first give its root to other nodes: keymesh root reshare --tenant {name}{}",
+                    root_options::of(tenant, root, place)
+                ),
+            };
+            let theft =
+                format!("if a node was stolen, first run: keymesh tenant displace NODE --force --tenant {name}");
+            return Err(AdminError::usage(format!("too few custodians of tenant {name} would be left"))
+                .hint(remedy)
+                .hint(theft));
         }
     }
     Ok(())
@@ -214,9 +250,9 @@ fn describe_votes(env: &Env, sent: &SubmitReport, cards: &[NodeCard]) -> String 
 /// Describes the fault tolerance of each root with a share on a node, after `all` of these nodes are removed. Checks only the
 /// user's own tenants, because an operator of the mesh need not be an admin of any tenant. The second list names those that
 /// could not be read. Also warns about the join files of fleets.
-fn shares_at(env: &Env, card: &NodeCard, all: &[NodeCard]) -> (Vec<String>, Vec<String>) {
+fn shares_at(env: &Env, tenants: &[OwnTenant], card: &NodeCard, all: &[NodeCard]) -> (Vec<String>, Vec<String>) {
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
-    for (name, read) in own_tenants(env) {
+    for (name, read) in tenants {
         let read = match read {
             Ok(read) => read,
             Err(error) => {
@@ -226,14 +262,11 @@ fn shares_at(env: &Env, card: &NodeCard, all: &[NodeCard]) -> (Vec<String>, Vec<
         };
         outdated_files::before_removal(env, &read.held.document, card);
         let tenant = read.held.tenant();
-        let names = principal_names(env, tenant);
+        let names = principal_names(env, tenant).with_removed_nodes(all.iter().map(|gone| gone.node));
         for root in tenant.kept_roots() {
-            for (place, mut committee) in trust_report::layout_of(root, tenant, &names).into_iter().enumerate() {
+            for (place, committee) in trust_report::layout_of(root, tenant, &names).into_iter().enumerate() {
                 if committee.members.iter().all(|member| member.node != card.node) {
                     continue;
-                }
-                for member in &mut committee.members {
-                    member.placed &= all.iter().all(|gone| gone.node != member.node);
                 }
                 let of = root_options::of(tenant, root, place);
                 let remedy = match root.replaced_by.is_some() {

@@ -20,6 +20,7 @@ use serde_json::{Map, Value};
 use super::{in_part, not_pending, with_source};
 use crate::client::gateways;
 use crate::error::{AdminError, ErrorKind};
+use crate::node::remove;
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::outcome::{PROVISIONAL, SentReport, StatementStatus};
 use crate::report::pending::{PendingProposal, lost_right_words};
@@ -89,6 +90,7 @@ fn endorse_in_documents(
     let (mut losses, mut notes, mut refusals) = (Vec::new(), Vec::new(), BTreeMap::new());
     for (changes, mine) in &mut acts {
         let (releases, ids) = (impact::Releases::new(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
+        remove::ensure_endorsable(env, &changes.held, &ids)?;
         notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));
         for remaining in lift::remaining(&changes.held.document, &ids) {
             env.warn(WarningKind::LimitedEffect, remaining);

@@ -49,7 +49,7 @@ impl FaultMargins {
     }
 }
 
-/// Returns the number of custodians that cannot contribute, because they are fenced or the tenant is no longer placed on them.
+/// Returns the number of custodians that cannot contribute, because they are fenced, displaced or removed.
 pub fn lost(committee: &Committee) -> usize {
     committee.members.iter().filter(|member| !member.can_contribute()).count()
 }

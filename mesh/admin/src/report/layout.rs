@@ -134,7 +134,7 @@ pub struct Member {
     pub provider: String,
     /// True if the hardware belongs to the tenant itself.
     pub own: bool,
-    /// True if the tenant is still placed on it. The share of a displaced custodian cannot be used.
+    /// True if it is still a node of both the tenant and the mesh. Otherwise its share cannot be used.
     pub placed: bool,
     /// True if two machines used its identity.
     pub fenced: bool,
@@ -143,7 +143,16 @@ pub struct Member {
 impl Member {
     /// Returns true if the custodian can use its share and vote, provided that it runs.
     pub fn can_contribute(&self) -> bool {
-        self.placed && !self.fenced
+        self.obstacle().is_none()
+    }
+
+    /// Says why the custodian cannot contribute.
+    pub(crate) fn obstacle(&self) -> Option<&'static str> {
+        match (self.fenced, self.placed) {
+            (true, _) => Some("permanently fenced"),
+            (false, false) => Some("displaced or removed"),
+            (false, true) => None,
+        }
     }
 
     /// Returns true if the provider can read what the custodian stores.
@@ -158,6 +167,7 @@ impl Committee {
     pub fn in_tenant(spec: &CommitteeSpec, tenant: &PartialState, names: &Names) -> Self {
         let mut committee = Self::of(spec, tenant.nodes(), |node| names.name(node));
         for member in &mut committee.members {
+            member.placed &= !names.is_removed(&member.node);
             member.fenced = tenant.whole().is_some_and(|whole| whole.cloned.contains(&member.node));
         }
         committee
@@ -332,6 +342,15 @@ pub fn members_that(committees: &[Committee], meets: impl Fn(&Member) -> bool) -
     let members = committees.iter().flat_map(|committee| &committee.members);
     let names: BTreeSet<&String> = members.filter(|member| meets(member)).map(|member| &member.name).collect();
     names.into_iter().cloned().collect()
+}
+
+/// Lists custodians that cannot contribute with the reasons: `n2 and n3 (permanently fenced)`.
+pub(crate) fn with_obstacles<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {
+    let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (member, obstacle) in members.into_iter().filter_map(|member| Some((member, member.obstacle()?))) {
+        names.entry(obstacle).or_default().push(member.name.clone());
+    }
+    list_words(&Vec::from_iter(names.iter().map(|(obstacle, names)| format!("{} ({obstacle})", list_words(names)))))
 }
 
 /// Returns the custodians that hold shares of more than one committee.

@@ -129,10 +129,12 @@ impl RootStatus {
                 let lost_reshares = lost_reshares(document, root.id, place, committee);
                 CommitteeStatus::of(committee, layout, lost_reshares, tenant, names, silent)
             });
+            let is_absent =
+                |node: &NodeId| silent.contains(node) || tenant.cloned.contains(node) || names.is_removed(node);
             RootReport {
                 root: root.id,
                 live: root.live,
-                problem: Some(tenant.root_state(root, |node| silent.contains(node) || tenant.cloned.contains(node)))
+                problem: Some(tenant.root_state(root, is_absent))
                     .filter(|state| root.live && *state != RootState::Open),
                 decisions: RootDecisions::of(root),
                 public_hash: hash_of(root),
@@ -292,9 +294,14 @@ impl RootReport {
             Some(RootState::Recoverable) => "CLOSED until its recovery holders recover it",
             Some(RootState::Frozen) => "FROZEN",
             Some(RootState::ShortOfCustodians) => {
-                let mut members = self.committees.iter().flat_map(|committee| &committee.layout.members);
-                let fenced = if members.any(|member| member.fenced) { " (fenced ones do not count)" } else { "" };
-                return format!("{usual}, but too few custodians answer{fenced}");
+                let members = || self.committees.iter().flat_map(|committee| &committee.layout.members);
+                let besides = match (members().any(|member| member.fenced), members().any(|member| !member.placed)) {
+                    (true, true) => " (fenced, displaced and removed ones do not count)",
+                    (true, false) => " (fenced ones do not count)",
+                    (false, true) => " (displaced and removed ones do not count)",
+                    (false, false) => "",
+                };
+                return format!("{usual}, but too few custodians answer{besides}");
             }
             _ => return usual,
         };

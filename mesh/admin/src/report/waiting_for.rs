@@ -6,7 +6,7 @@
 use keymesh_wire::body::HolderSet;
 use serde::Serialize;
 
-use super::layout::{Committee, Member};
+use super::layout::{Committee, Member, with_obstacles};
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
 
@@ -74,12 +74,14 @@ impl WaitingFor {
             [] => "none did so far".to_owned(),
             some => format!("so far {} did", list_words(some)),
         };
-        let is_fenced = |name: &String| present.members.iter().any(|member| member.name == *name && member.fenced);
-        let (fenced, others): (Vec<String>, Vec<String>) = missing.iter().cloned().partition(is_fenced);
-        let start = match (list_words(&others), list_words(&fenced)) {
-            (others, _) if fenced.is_empty() => format!("start {others}"),
-            (_, fenced) if others.is_empty() => format!("replace {fenced} (permanently fenced)"),
-            (others, fenced) => format!("start {others}, and replace {fenced} (permanently fenced)"),
+        let is_unable = |member: &&Member| !member.can_contribute() && missing.contains(&member.name);
+        let unable: Vec<&Member> = present.members.iter().filter(is_unable).collect();
+        let mut others = missing.clone();
+        others.retain(|name| unable.iter().all(|member| member.name != *name));
+        let start = match (list_words(&others), with_obstacles(unable.iter().copied())) {
+            (others, _) if unable.is_empty() => format!("start {others}"),
+            (_, unable) if others.is_empty() => format!("replace {unable}"),
+            (others, unable) => format!("start {others}, and replace {unable}"),
         };
         match at {
             ResharingStep::RefreshKeys => format!(
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fenced_custodian_is_to_be_replaced_and_not_started() {
+    fn a_custodian_that_cannot_contribute_is_to_be_replaced_and_not_started() {
         let mut present = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
         present.members[2].fenced = true;
         let words = |have: &[&str]| {
@@ -180,6 +182,10 @@ mod tests {
         assert!(words(&["n1", "n2"]).contains("lasts, replace n3 (permanently fenced)"));
         assert!(words(&["n2"]).contains("lasts, start n1, and replace n3"));
         assert_eq!(replaced(&present, &names(&["n1"])), "2 of NODE n2 NODE");
+        present.members[1].placed = false;
+        let stuck = WaitingFor::at(ResharingStep::Votes, &present.names(), |_| false, 2).expect("all are missing");
+        let advice = "start n1, and replace n2 (displaced or removed) and n3 (permanently fenced)";
+        assert!(stuck.describe(&present).contains(advice));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use keymesh_wire::time::Millis;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{ensure_unfenced, layout_change, replace_lost};
+use super::{ensure_usable, layout_change, replace_lost};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, Procedure};
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
@@ -96,7 +96,7 @@ fn move_shares(env: &Env, which: &Selection, to: &CommitteeText) -> Result<Plan,
             Ok(unchanged(current, &phrase, &options, &warnings))
         }));
     }
-    ensure_unfenced(tenant, &names, spec.members.iter())?;
+    ensure_usable(tenant, &names, spec.members.iter())?;
     let plan = propose(env, changes, Reshare { sharing, spec: spec.clone(), recovery: None })?;
     Ok(plan.and_then(move |env, proposed| {
         let completed = wait(env, span, sharing, Some(&spec))?;

@@ -23,7 +23,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{change, ensure_unfenced, layout_change, replace_lost, warnings};
+use super::{change, ensure_usable, layout_change, replace_lost, warnings};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, Procedure};
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
@@ -195,7 +195,7 @@ fn proposals(
         proposals.push(match known {
             Some(known) => known,
             None => {
-                ensure_unfenced(tenant, &names, spec.members.iter())?;
+                ensure_usable(tenant, &names, spec.members.iter())?;
                 let recovery = Some(holder_sharing(document, tenant, set, *place, env.now())?);
                 Proposal { in_effect: None, reshare: Reshare { sharing, spec, recovery } }
             }

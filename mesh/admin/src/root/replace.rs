@@ -19,7 +19,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
-use super::{ensure_unfenced, layout_change, resolved_layout, unattested, warnings};
+use super::{ensure_usable, layout_change, resolved_layout, unattested, warnings};
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan, Procedure};
@@ -106,7 +106,7 @@ pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Re
     if let Some(new) = known {
         return run(new).hand_over(env, await_live(env, changes, new, wait)?, change.as_ref());
     }
-    ensure_unfenced(tenant, &names, spec.committees.iter().flat_map(|committee| &committee.members))?;
+    ensure_usable(tenant, &names, spec.committees.iter().flat_map(|committee| &committee.members))?;
     let opens = hardware_terms::opens_with(&committees, &spec.hardware);
     let new = RootId::from(changes.add(env, &Body::ProposeRoot(spec))?);
     let mut run = run(new);
@@ -362,7 +362,7 @@ fn await_live(env: &Env, mut changes: ChangeSet, root: RootId, span: Millis) -> 
     while !changes.held.tenant().roots.get(&root).is_some_and(|root| root.live) {
         let tenant = changes.held.tenant();
         let awaited = tenant.roots.get(&root).into_iter().flat_map(unattested);
-        ensure_unfenced(tenant, &principal_names(env, tenant), awaited)?;
+        ensure_usable(tenant, &principal_names(env, tenant), awaited)?;
         if env.platform.since(started) >= within {
             let what = format!("root {root} did not become live");
             let hint = "`keymesh root status` shows what is missing. Run this command again to continue";

@@ -12,10 +12,10 @@ use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use serde_json::json;
 
-use super::ensure_unfenced;
+use super::ensure_usable;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure};
-use crate::report::layout::{Committee, Member};
+use crate::report::layout::{Committee, Member, with_obstacles};
 use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::committee::CommitteeText;
@@ -70,7 +70,7 @@ pub fn prepare(
     let (sharing, mut rivals) = (committee(tenant, &names), Vec::new());
     if let Ok(sharing @ EpochRef { root, committee, .. }) = sharing {
         let present = &tenant.roots[&root].committees[usize::from(committee)].spec;
-        ensure_enough_remain(&Committee::in_tenant(present, tenant, &names), &(&gone | &tenant.lost))?;
+        ensure_enough_remain(&Committee::in_tenant(present, tenant, &names), &(&gone | &tenant.lost), &names)?;
         let wanted = to.resolve(tenant, &names).ok();
         let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
         rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
@@ -101,24 +101,27 @@ fn agreed_rivals(document: &Document, sharing: EpochRef, wanted: Option<&Committ
 }
 
 /// Returns an error if the custodians that are not `lost` could not agree on new shares and deal them.
-fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>) -> Result<(), AdminError> {
+fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>, names: &Names) -> Result<(), AdminError> {
     let remaining = committee.members.iter().filter(|member| !lost.contains(&member.node));
-    let (fenced, usable): (Vec<&Member>, Vec<&Member>) = remaining.partition(|member| member.fenced);
-    let fenced: Vec<String> = fenced.into_iter().map(|member| member.name.clone()).collect();
-    let (left, needed, who) = (usable.len(), committee.quorum().to_open(), list_words(&fenced));
+    // A displaced custodian can keep its vote.
+    let (unable, usable): (Vec<&Member>, Vec<&Member>) =
+        remaining.partition(|member| member.fenced || names.is_removed(&member.node));
+    let (left, needed, why) = (usable.len(), committee.quorum().to_open(), with_obstacles(unable.iter().copied()));
+    let can_return = unable.iter().any(|member| !member.fenced);
+    let readmit = if can_return { ", and admit removed nodes again unless they were stolen" } else { "" };
+    let first = format!("nothing was declared. Start the lost nodes if they can start{readmit}");
     if left < needed {
-        let besides = if fenced.is_empty() { String::new() } else { format!(" besides {who} (permanently fenced)") };
+        let besides = if unable.is_empty() { String::new() } else { format!(" besides {why}") };
         let what = format!("{} would be left{besides}, and new shares need {needed}", count(left, "custodian"));
-        return Err(AdminError::usage(what).hint(
-            "nothing was declared. Start the lost nodes if they can start; otherwise see `keymesh root recover --help`",
-        ));
+        return Err(AdminError::usage(what).hint(format!("{first}; otherwise see `keymesh root recover --help`")));
     }
-    if left < committee.quorum().to_agree() && !fenced.is_empty() {
-        let what = format!("all remaining custodians would have to agree, but {who} cannot (permanently fenced)");
-        return Err(AdminError::usage(what).hint(format!(
-            "nothing was declared. Start the lost nodes if they can start. Otherwise stop every copy of {who}, destroy their \
-             disks, and add {} to --lost. Whoever keeps a copy can then help others to decide against you",
-            fenced.join(" ")
+    if left < committee.quorum().to_agree() && !unable.is_empty() {
+        let unable: Vec<String> = unable.into_iter().map(|member| member.name.clone()).collect();
+        return Err(AdminError::usage(format!("all remaining custodians would have to agree, including {why}")).hint(format!(
+            "{first}. Otherwise stop every copy of {}, destroy their disks, and add {} to --lost. Anyone with a copy can then \
+             help others to decide against you",
+            list_words(&unable),
+            unable.join(" ")
         )));
     }
     Ok(())
@@ -140,7 +143,7 @@ pub fn declare(
     if !unknown.is_empty() {
         // The reshare refuses these, too, but by then the declaration cannot be undone.
         let placed = successors.iter().filter_map(|text| names::placed_node(tenant, &names, text).ok());
-        ensure_unfenced(tenant, &names, placed.collect::<Vec<_>>().iter())?;
+        ensure_usable(tenant, &names, placed.collect::<Vec<_>>().iter())?;
     }
     if let Some(reason) = presence::running(env, mesh, gone)?.into_values().next() {
         return Err(AdminError::usage(format!("{reason}, so it is not lost. {if_it_answers}")));
@@ -214,13 +217,24 @@ mod tests {
             let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], threshold, faults);
             five.members[4].fenced = is_fenced;
             let lost = five.members[..lost].iter().map(|member| member.node).collect();
-            ensure_enough_remain(&five, &lost).map_err(|error| error.to_string())
+            ensure_enough_remain(&five, &lost, &Names::default()).map_err(|error| error.to_string())
         };
         assert_eq!(check(3, 1, false, 2), Ok(()));
         assert!(check(3, 1, true, 2).is_err_and(|error| error.contains("2 custodians would be left besides n5")));
-        assert!(check(3, 1, true, 1).is_err_and(|error| error.contains("n5 cannot")));
+        assert!(check(3, 1, true, 1).is_err_and(|error| error.contains("including n5 (permanently fenced)")));
         // These three are a quorum, so they do not need the fenced one.
         assert_eq!(check(3, 0, true, 1), Ok(()));
+    }
+
+    #[test]
+    fn a_removed_custodian_does_not_count_among_the_remaining_ones() {
+        let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, 1);
+        five.members[4].placed = false;
+        let (lost, removed) = (five.members[0].node, five.members[4].node);
+        let names = Names::default().with_removed_nodes([removed]);
+        let refusal = ensure_enough_remain(&five, &[lost].into(), &names).expect_err("n5 cannot agree").to_string();
+        assert!(refusal.contains("including n5 (displaced or removed)"), "{refusal}");
+        assert!(ensure_enough_remain(&five, &[lost, removed].into(), &names).is_ok());
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The custodians that `keymesh root create` chooses for a tenant's first root if the user names none.
 //!
-//! The choice depends only on the tenant's nodes, so that admins who run the same command endorse the same proposal.
+//! The choice depends only on the nodes of the tenant and the mesh, so that admins who run the same command endorse the same proposal.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,9 @@ use crate::text::natural_order::natural_key;
 
 /// Returns the planner's committee for the tenant's nodes.
 pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {
-    let can_act = |at: &&Placement| !tenant.lost.contains(&at.node) && !tenant.cloned.contains(&at.node);
+    let can_act = |at: &&Placement| {
+        !tenant.lost.contains(&at.node) && !tenant.cloned.contains(&at.node) && !names.is_removed(&at.node)
+    };
     let mut nodes: Vec<&Placement> = tenant.nodes.values().filter(can_act).collect();
     nodes.sort_by_cached_key(|at| natural_key(names.name(&at.node)));
     let spec = committee_among(&nodes, &tenant.accepted_providers).ok_or_else(|| no_layout(tenant, &nodes))?;

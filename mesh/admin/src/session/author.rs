@@ -6,8 +6,9 @@ use keymesh_advisor::names::{Names, of_all_nodes};
 use keymesh_entries::excerpts::inbox::former_and_present;
 pub use keymesh_entries::excerpts::inbox::with_former;
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::Person;
-use keymesh_wire::ids::PrincipalId;
+use keymesh_wire::ids::{NodeId, PrincipalId};
 use keymesh_wire::text::trim_copied;
 
 use super::change_set::name_of;
@@ -49,8 +50,11 @@ pub fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
 /// Adds the names of the nodes and operators that have left the mesh.
 pub(crate) fn with_departed(names: Names, env: &Env) -> Names {
     let Ok(mesh) = env.mesh_document() else { return names };
-    let nodes = of_all_nodes(&mesh.document).into_iter();
-    nodes.fold(with_former(names, &mesh.document), |names, (node, name)| names.with(node, name))
+    let nodes = of_all_nodes(&mesh.document);
+    // After a restore, successors use the shares of the replaced nodes.
+    let is_removed = |node: &NodeId| !matches!(mesh.document.standing(node), Standing::Member | Standing::Replaced);
+    let names = with_former(names, &mesh.document).with_removed_nodes(nodes.keys().copied().filter(is_removed));
+    nodes.into_iter().fold(names, |names, (node, name)| names.with(node, name))
 }
 
 #[cfg(test)]

@@ -101,11 +101,14 @@ fn warn_of_unchecked_tenants(env: &Env, nodes: &[NodeReport], checked: &BTreeSet
         let tenants = status.documents.iter().filter(|held| held.document != status.mesh.into());
         names.extend(tenants.filter(|held| !checked.contains(&held.document)).map(|held| held.name.clone()));
     }
-    if !names.is_empty() {
+    let unchecked = match nodes.iter().any(|node| node.status().is_some()) {
+        true => (!names.is_empty()).then(|| abridged(&Vec::from_iter(names))),
+        false => Some("unknown, because no node showed its status".to_owned()),
+    };
+    if let Some(unchecked) = unchecked {
         let warning = format!(
-            "tenants that were not checked: {}. Their keys no longer open if too few of their custodians stay. To check one \
-             that you may read, add --tenant NAME; ask the admins of the others",
-            abridged(&Vec::from_iter(names))
+            "tenants that were not checked: {unchecked}. Their keys no longer open if too few of their custodians stay. To check \
+             one that you may read, add --tenant NAME; ask the admins of the others"
         );
         env.warn(WarningKind::LostRedundancy, printable(&warning));
     }

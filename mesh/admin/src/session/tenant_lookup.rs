@@ -81,10 +81,13 @@ pub fn tenant_id(env: &Env, named: Option<&str>) -> Result<TenantId, AdminError>
     }
 }
 
+/// A tenant's name with the result of reading it.
+pub(crate) type OwnTenant = (String, Result<FetchedTenant, AdminError>);
+
 /// Reads the tenants in the context, and the one that commands use without a name. Each comes with its name.
 ///
 /// Other tenants on the nodes are left out, because a node can invent one.
-pub(crate) fn own_tenants(env: &Env) -> Vec<(String, Result<FetchedTenant, AdminError>)> {
+pub(crate) fn own_tenants(env: &Env) -> Vec<OwnTenant> {
     let read = |name: &str| connect::tenant_document(env, Some(name), NodeSelection::First);
     let mut tenants = Vec::from_iter(env.context.tenants.keys().map(|name| (name.clone(), read(name))));
     let default = tenant_id(env, None).ok().filter(|id| env.context.tenants.values().all(|known| known != id));

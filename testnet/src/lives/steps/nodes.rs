@@ -76,6 +76,7 @@ pub const STEPS: &[Step] = &[
             let (lost, left) = custodians.split_at(2);
             lose(life, lost);
             life.must_agree(&format!("mesh lost {}", lost.join(" ")))?;
+            remove_while_custodian(life, &root, &lost[0])?;
             reshare(life, &root, left, lost)?;
             lost.iter().try_for_each(|node| remove(life, node))
         },
@@ -339,6 +340,22 @@ fn remove(life: &mut Life, node: &str) -> Result<(), Fault> {
     }
     announce(life)?;
     life.restart_gateway()
+}
+
+/// Removes a node from the mesh before its share has moved. `root status` must no longer count it.
+fn remove_while_custodian(life: &mut Life, root: &Root, node: &str) -> Result<(), Fault> {
+    let margin = |life: &Life| {
+        let roots = life.look("root status")?.value["roots"].take();
+        let shown = list(&roots).iter().find(|shown| shown["root"] == root.id);
+        Ok::<_, Fault>(shown.and_then(|shown| shown["committees"][0]["can_be_lost"]["releases"].as_u64()))
+    };
+    let before = life.soon(|| margin(life))?;
+    life.must_agree(&format!("node remove {node}"))?;
+    life.soon(|| {
+        let after = margin(life)?;
+        Check::Status
+            .require(after < before, format!("without {node}, {after:?} custodians can fail; it was {before:?}"))
+    })
 }
 
 fn lose(life: &mut Life, nodes: &[String]) {

@@ -8,7 +8,6 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::sync::{Arc, Once};
-use std::time::Duration;
 
 use keymesh_admin::session::change_set::ChangeSet;
 use keymesh_admin::session::connect::{self, NodeSelection};
@@ -43,7 +42,7 @@ impl Fixture {
     }
 
     /// Like [`Fixture::run`], but waits only for these nodes. A displaced or removed node gets no further statements.
-    fn run_among(&self, nodes: &[usize], tool: &Tool, status: i32, line: &str) -> Value {
+    pub(super) fn run_among(&self, nodes: &[usize], tool: &Tool, status: i32, line: &str) -> Value {
         let word = |word: &str| word.strip_prefix('@').map_or_else(|| word.to_owned(), |name| self.path(name));
         let answer = tool.run(line.split(' ').map(word)).expect("it runs");
         assert_eq!(answer.status, Some(status), "{}", text(&answer));
@@ -578,43 +577,4 @@ fn an_approver_sees_a_lost_row_before_the_question() {
     fixture.run(&net.cli_as("bob"), 0, "person revoke founder");
     let shown = fixture.typed(1, "approve founder", "no\n");
     assert!(shown.contains("cannot spare one operator") && shown.contains("cannot spare one admin"), "{shown}");
-}
-
-#[test]
-fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
-    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
-    let (net, admin) = (&fixture.0.net, fixture.colleague("admin"));
-    fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
-    let (mesh, door) = (net.mesh.expect("an id"), net.nodes[0].addresses.door);
-    fixture.run(&admin, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
-    // With `--as`, no command saves the tenant in the context.
-    let refusal = fixture.run(&admin, 2, "node remove n2 n3 --as @people/admin.key").to_string();
-    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
-    let said = fixture.run_among(&[0, 1], &admin, 0, "node remove n3 --as @people/admin.key").to_string();
-    assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
-    let status = fixture.run_among(&[0, 1], &admin, 0, "root status --as @people/admin.key");
-    assert_eq!(status["roots"][0]["committees"][0]["silent"], serde_json::json!(["n3"]), "n3 still runs: {status}");
-}
-
-#[test]
-fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
-    let binaries = Binaries::build().expect("the programs");
-    let fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
-    let net = &fixture.0.net;
-    fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
-    let (mesh, door, founder) = (net.mesh.expect("an id"), net.nodes[0].addresses.door, fixture.colleague("founder"));
-    fixture.run(&founder, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
-    let stopped = [net.at("aws-2"), net.at("gcp-2")];
-    net.kill(&stopped);
-    let running = Vec::from_iter(net.all().into_iter().filter(|node| !stopped.contains(node)));
-
-    let said = fixture.run_among(&running, &founder, 0, "node remove aws-2 --as @people/founder.key").to_string();
-    assert!(said.contains("tenants that were not checked: acme."), "{said}");
-    let said = fixture.run_among(&running, &net.cli_as("admin"), 0, "node remove aws-2 gcp-2").to_string();
-    assert!(said.contains("3 of 5 custodians can contribute") && !said.contains("4 of 5 custodians"), "{said}");
-    assert!(!said.contains("were not checked"), "{said}");
-    let status = fixture.run_among(&running, &net.cli_as("admin"), 0, "root status --tenant acme");
-    assert_eq!(status["roots"][0]["committees"][0]["silent"], serde_json::json!(["aws-2", "gcp-2"]), "{status}");
-    let report = fixture.run_among(&running, &net.cli_as("admin"), 0, "tenant trust-report acme");
-    assert!(report["command_warnings"].to_string().contains("aws-2 and gcp-2 left the mesh"), "{report}");
 }

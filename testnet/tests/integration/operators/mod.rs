@@ -23,6 +23,7 @@ mod permanent;
 mod placement;
 mod policies;
 mod released;
+mod removal;
 mod repair;
 mod replacement;
 mod rights;

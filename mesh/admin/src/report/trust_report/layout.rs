@@ -125,7 +125,7 @@ fn at_least(committees: &[Committee], smallest: usize) -> &'static str {
     if smallest < apart { " or more" } else { "" }
 }
 
-/// Returns a warning about displaced custodians, because the report counts them as if they could contribute.
+/// Returns a warning about custodians whose identity two machines used.
 fn fenced_words(committees: &[Committee]) -> Option<String> {
     let fenced = members_that(committees, |member| member.fenced && member.placed);
     (!fenced.is_empty()).then(|| {
@@ -136,12 +136,13 @@ fn fenced_words(committees: &[Committee]) -> Option<String> {
     })
 }
 
+/// Returns a warning about custodians that have left the tenant or the mesh.
 fn displaced_words(committees: &[Committee]) -> Option<String> {
     let displaced = displaced(committees);
     (!displaced.is_empty()).then(|| {
-        let (is, its) = if displaced.len() == 1 { ("is", "its shares") } else { ("are", "their shares") };
+        let (has, its) = if displaced.len() == 1 { ("has", "its shares") } else { ("have", "their shares") };
         format!(
-            "WARNING: {} {is} no longer among the tenant's nodes: {its} can still be stolen but cannot be used for \
+            "WARNING: {} {has} left the tenant or the mesh: {its} can still be stolen but cannot be used for \
              releases, so fewer others may fail.",
             list_words(&displaced),
         )
@@ -213,7 +214,7 @@ fn count_ways(ways: u128, of: usize) -> String {
     if ways == 1 { "all of them".to_owned() } else { format!("{ways} different sets of {of}") }
 }
 
-/// Returns the custodians on which the tenant is no longer placed.
+/// Returns the custodians that have left the tenant or the mesh.
 pub fn displaced(committees: &[Committee]) -> Vec<String> {
     members_that(committees, |member| !member.placed)
 }
@@ -273,7 +274,7 @@ mod tests {
         let mut committee = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
         committee.members[1].placed = false;
         let words = describe(&[committee]);
-        let said = "WARNING: n2 is no longer among the tenant's nodes: its shares can still be stolen";
+        let said = "WARNING: n2 has left the tenant or the mesh: its shares can still be stolen";
         assert!(words.contains(said), "{words}");
     }
 

@@ -1,0 +1,87 @@
+//! Operators remove nodes that are still custodians.
+
+use std::time::Duration;
+
+use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::ready_mesh::ReadyMesh;
+use serde_json::json;
+
+use super::everyday::Fixture;
+
+#[test]
+fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    let (net, admin) = (&fixture.0.net, fixture.colleague("admin"));
+    fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
+    let (mesh, door) = (net.mesh.expect("an id"), net.nodes[0].addresses.door);
+    fixture.run(&admin, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
+    // With `--as`, no command saves the tenant in the context.
+    let refusal = fixture.run(&admin, 2, "node remove n2 n3 --as @people/admin.key").to_string();
+    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+    let said = fixture.run_among(&[0, 1], &admin, 0, "node remove n3 --as @people/admin.key").to_string();
+    assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
+    let status = fixture.run_among(&[0, 1], &admin, 0, "root status --as @people/admin.key");
+    assert_eq!(status["roots"][0]["committees"][0]["can_be_lost"]["releases"], 0, "n3 still runs: {status}");
+    assert!(status["command_warnings"].to_string().contains("n3 left the mesh"), "{status}");
+
+    for (line, reason) in [
+        ("node remove n2", "too few custodians of tenant acme"),
+        ("root reshare --to=2\tof\tn1\tn3", "n3 cannot get a share"),
+    ] {
+        let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("{line} --as @people/admin.key")).to_string();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[test]
+fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
+    let binaries = Binaries::build().expect("the programs");
+    let fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
+    let net = &fixture.0.net;
+    fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
+    let (mesh, door, founder) = (net.mesh.expect("an id"), net.nodes[0].addresses.door, fixture.colleague("founder"));
+    fixture.run(&founder, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
+    let stopped = [net.at("aws-2"), net.at("gcp-2")];
+    net.kill(&stopped);
+    let running = Vec::from_iter(net.all().into_iter().filter(|node| !stopped.contains(node)));
+
+    let said = fixture.run_among(&running, &founder, 0, "node remove aws-2 --as @people/founder.key").to_string();
+    assert!(said.contains("tenants that were not checked: acme."), "{said}");
+    let said = fixture.run_among(&running, &net.cli_as("admin"), 0, "node remove aws-2 gcp-2").to_string();
+    assert!(said.contains("3 of 5 custodians can contribute") && !said.contains("4 of 5 custodians"), "{said}");
+    assert!(!said.contains("were not checked"), "{said}");
+    let status = fixture.run_among(&running, &net.cli_as("admin"), 0, "root status --tenant acme");
+    let margins = json!({"releases": 0, "enrolment": 0, "changes": 0, "disks_that_end_the_root": 1});
+    assert_eq!(status["roots"][0]["committees"][0]["can_be_lost"], margins, "{status}");
+    let report = fixture.run_among(&running, &net.cli_as("admin"), 0, "tenant trust-report acme");
+    assert!(report["command_warnings"].to_string().contains("aws-2 and gcp-2 left the mesh"), "{report}");
+    assert_eq!(report["roots"][0]["custodians_no_longer_placed"], json!(["aws-2", "gcp-2"]), "{report}");
+
+    // Changes have stopped already, but releases still work.
+    let refusal = fixture.run_among(&running, &net.cli_as("admin"), 2, "node remove aws-1").to_string();
+    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+}
+
+#[test]
+fn an_approver_cannot_remove_a_custodian_that_has_become_necessary() {
+    let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
+    let net = &fixture.0.net;
+    let (founder, admin) = (net.cli_as("founder"), net.cli_as("admin"));
+    fixture.run(&founder, 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
+    let third = format!("admin add bob={} --mesh", net.new_person("bob").expect("a key"));
+    fixture.run(&founder, 0, &third);
+    fixture.run(&admin, 0, &third);
+    // Among three operators, a removal needs two.
+    let [second, third] = ["n2", "n3"].map(|node| {
+        let proposed = fixture.run(&founder, 0, &format!("node remove {node}"));
+        proposed["statements"][0]["statement"].as_str().expect("an id").to_owned()
+    });
+    let repeated = fixture.run(&founder, 0, "node remove n3").to_string();
+    assert!(repeated.contains("cannot spare one node"), "{repeated}");
+
+    let refusal = fixture.run(&admin, 2, &format!("endorse {second} {third}")).to_string();
+    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+    fixture.run_among(&[0, 1], &admin, 0, &format!("approve {third}"));
+    let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("approve {second}")).to_string();
+    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+}
