@@ -33,10 +33,11 @@ use crate::evidence::published;
 use crate::impact::permanent_effect;
 use crate::lift;
 use crate::machine::permits::{self, Permit, sharing_fleet};
+use crate::node::remove;
 use crate::report::pending::PendingProposal;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
-pub use crate::session::lost_redundancy::warn_of_lost_redundancy;
+use crate::session::lost_redundancy;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Place;
@@ -45,6 +46,18 @@ use crate::text::names::{Names, key_path, scope_path};
 
 /// The number of warnings in the sentence about a proposal. Its details have the others.
 const MAX_REMARKS: usize = 3;
+
+/// Refuses harmful removals of nodes among these proposals, and warns of lost redundancy. A plan does so only after an
+/// approver's confirmation.
+#[doc(hidden)]
+pub fn check_before_asking(env: &Env, listed: &[&PendingProposal]) -> Result<(), AdminError> {
+    let mesh = DocumentId::from(env.mesh()?);
+    let in_mesh = Vec::from_iter(listed.iter().filter(|one| one.document == mesh).map(|one| one.statement));
+    if !in_mesh.is_empty() {
+        remove::ensure_endorsable(env, env.mesh_document()?, &in_mesh)?;
+    }
+    lost_redundancy::warn_of_listed(env, listed)
+}
 
 /// Describes the proposals in a whole document that admins should see.
 pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(Proposal<'p>, PendingProposal)> {

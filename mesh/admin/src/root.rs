@@ -15,6 +15,7 @@ pub(crate) mod suggestion;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use keymesh_advisor::root_options;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, HardwareTerm, NodeCard, RootSpec};
@@ -32,7 +33,7 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::roots::RootStatus;
 use crate::report::trust_report::layout::layout_text;
 use crate::report::trust_report::root::CommitteeReport;
-use crate::report::{fault_tolerance, trust_report};
+use crate::report::{fault_tolerance, trust_report, waiting_for};
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
@@ -42,6 +43,7 @@ use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::Render;
 use crate::text::format::list_words;
+use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
 use crate::warning::WarningKind;
@@ -291,15 +293,23 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
 
 /// Says what to do about custodians that operators have removed from the mesh.
 pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
-    let custodians = tenant.needed_roots().flat_map(|root| root.committees.iter().flat_map(|one| &one.spec.members));
-    let removed = BTreeSet::from_iter(custodians.filter(|node| names.is_removed(node) && !tenant.lost.contains(node)));
-    if !removed.is_empty() {
-        let warning = format!(
-            "{} left the mesh, and can no longer act as a custodian. Move the root with `keymesh root reshare`. If too few \
-             custodians are left for that, operators can run `keymesh node admit` again for a node that was not stolen",
-            list_words(&names.sorted(removed))
-        );
-        env.warn(WarningKind::LostRedundancy, warning);
+    for root in tenant.kept_roots() {
+        for (place, committee) in trust_report::layout_of(root, tenant, names).iter().enumerate() {
+            let members = committee.members.iter().map(|member| &member.node);
+            let removed = names.sorted(members.filter(|node| names.is_removed(node) && !tenant.lost.contains(node)));
+            if removed.is_empty() {
+                continue;
+            }
+            let warning = format!(
+                "{} left the mesh, and can no longer help to open {}. Move it with `keymesh root reshare --to \"{}\"{}`. If too few \
+                 custodians are left for that, operators can run `keymesh node admit` again for a node that was not stolen",
+                list_words(&removed),
+                short(&root.id),
+                waiting_for::replaced(committee, &[]),
+                root_options::of(tenant, root, place)
+            );
+            env.warn(WarningKind::LostRedundancy, warning);
+        }
     }
 }
 

@@ -25,7 +25,7 @@ use crate::session::names::{self, principal_names};
 use crate::session::node_reports::query_nodes;
 use crate::session::tenant_lookup::{OwnTenant, own_tenants};
 use crate::session::{lost_redundancy, presence};
-use crate::text::format::list_words;
+use crate::text::format::{list_words, printable};
 use crate::warning::WarningKind;
 
 /// Time that the command waits until removed nodes have lost their votes.
@@ -117,7 +117,8 @@ pub fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeC
     Ok(names::nodes(&all, nodes)?.into_iter().cloned().collect())
 }
 
-/// Returns an error if these proposals remove nodes that the others need. They may not have needed them when that was proposed.
+/// Gives an approver the refusals and warnings of [`remove`] for these proposals. The nodes may have become necessary since they
+/// were proposed.
 pub(crate) fn ensure_endorsable(
     env: &Env,
     held: &FetchedDocument,
@@ -132,8 +133,13 @@ pub(crate) fn ensure_endorsable(
     if gone.is_empty() {
         return Ok(());
     }
-    ensure_others_can_decide(env, held, &own_tenants(env), &gone)?;
+    let (tenants, cards) = (own_tenants(env), Vec::from_iter(gone.iter().map(|node| mesh.nodes[node].clone())));
+    ensure_others_can_decide(env, held, &tenants, &gone)?;
     warn_of_missing_ciphertexts(env, &gone);
+    for card in &cards {
+        let (shares, unread) = shares_at(env, &tenants, card, &cards);
+        shares.iter().chain(&unread).for_each(|warning| env.warn(WarningKind::LostRedundancy, printable(warning)));
+    }
     Ok(())
 }
 

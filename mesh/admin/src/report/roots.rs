@@ -124,17 +124,17 @@ impl RootStatus {
     ) -> Self {
         let root = |root: &Root| {
             let layouts = layout_of(root, tenant, names);
+            let unable = layouts.iter().flat_map(|layout| &layout.members).filter(|member| !member.can_contribute());
+            let absent = silent | &unable.map(|member| member.node).collect();
             let opens_with = hardware_terms::opens_with(&layouts, root.hardware.iter().map(|served| &served.term));
             let committees = (0u8..).zip(&root.committees).zip(layouts).map(|((place, committee), layout)| {
                 let lost_reshares = lost_reshares(document, root.id, place, committee);
                 CommitteeStatus::of(committee, layout, lost_reshares, tenant, names, silent)
             });
-            let is_absent =
-                |node: &NodeId| silent.contains(node) || tenant.cloned.contains(node) || names.is_removed(node);
             RootReport {
                 root: root.id,
                 live: root.live,
-                problem: Some(tenant.root_state(root, is_absent))
+                problem: Some(tenant.root_state(root, |node| absent.contains(node)))
                     .filter(|state| root.live && *state != RootState::Open),
                 decisions: RootDecisions::of(root),
                 public_hash: hash_of(root),

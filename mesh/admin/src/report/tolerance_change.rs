@@ -49,7 +49,7 @@ impl ToleranceChange {
         for Function { name, before, after } in &self.functions {
             table.row([(*name).to_owned(), before.clone(), after.clone()]);
         }
-        format!("What can fail, if all other custodians work:\n{}", indent(&table.render()))
+        format!("What can fail in each layout, if none of its custodians is missing:\n{}", indent(&table.render()))
     }
 }
 

@@ -75,9 +75,9 @@ pub fn prepare(
         let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
         rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
     }
-    // A fenced custodian cannot help to replace itself.
-    let advice =
-        if gone.iter().any(|node| tenant.cloned.contains(node)) { "Stop it permanently first" } else { ANSWERS };
+    // A fenced or removed custodian cannot help to replace itself.
+    let cannot_help = |node: &NodeId| tenant.cloned.contains(node) || names.is_removed(node);
+    let advice = if gone.iter().any(cannot_help) { "Stop it permanently first" } else { ANSWERS };
     let declaration = declare(env, changes, &gone, &to.nodes, advice)?;
     for rival in rivals.iter().map(short) {
         env.warn(WarningKind::EarlierReshare, format_args!(

@@ -51,7 +51,7 @@ pub fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
 pub(crate) fn with_departed(names: Names, env: &Env) -> Names {
     let Ok(mesh) = env.mesh_document() else { return names };
     let nodes = of_all_nodes(&mesh.document);
-    // After a restore, successors use the shares of the replaced nodes.
+    // The nodes that a restore replaced have their own reports and advice.
     let is_removed = |node: &NodeId| !matches!(mesh.document.standing(node), Standing::Member | Standing::Replaced);
     let names = with_former(names, &mesh.document).with_removed_nodes(nodes.keys().copied().filter(is_removed));
     nodes.into_iter().fold(names, |names, (node, name)| names.with(node, name))

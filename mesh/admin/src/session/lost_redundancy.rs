@@ -20,10 +20,8 @@ use crate::report::status::conditions::{observations, surroundings};
 use crate::text::format::{abridged, printable};
 use crate::warning::WarningKind;
 
-/// Warns of the rows that these proposals would lose. A plan warns only once it is signed, which is after an approver's
-/// confirmation.
-#[doc(hidden)]
-pub fn warn_of_lost_redundancy(env: &Env, listed: &[&PendingProposal]) -> Result<(), AdminError> {
+/// Warns of the rows that these proposals would lose.
+pub(crate) fn warn_of_listed(env: &Env, listed: &[&PendingProposal]) -> Result<(), AdminError> {
     let documents = BTreeSet::from_iter(listed.iter().map(|one| one.document));
     documents.into_iter().try_for_each(|document| warn_in(env, document, listed))
 }

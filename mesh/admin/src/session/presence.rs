@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::names::of_all_nodes;
 use keymesh_wire::ids::NodeId;
 
 use super::connect::{self, FetchedDocument};
@@ -17,7 +18,8 @@ pub fn running(
     nodes: &BTreeSet<NodeId>,
 ) -> Result<BTreeMap<NodeId, String>, AdminError> {
     let state = mesh.mesh();
-    let names = state.former.iter().fold(Names::of_mesh(state), |names, (id, card)| names.with(*id, card.name.clone()));
+    let names =
+        of_all_nodes(&mesh.document).into_iter().fold(Names::of_mesh(state), |names, (id, name)| names.with(id, name));
     let former = state.former.values().flat_map(connect::doors_of);
     let doors: Vec<Door> = connect::every_door(env, &mesh.document).into_iter().chain(former).collect();
     let mut running = BTreeMap::new();

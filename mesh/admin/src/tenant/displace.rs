@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, StatementId};
@@ -12,12 +12,15 @@ use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
+use crate::report::layout::{Committee, Member};
+use crate::report::trust_report::layout_of;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
 use crate::session::{equal_proposal, presence};
 use crate::text::ids::short;
+use crate::text::names::Names;
 
 /// The fields that the command adds to the JSON of its statement.
 #[derive(Debug, Serialize)]
@@ -38,11 +41,11 @@ pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
     };
     let name = names.name(&node);
     if !force {
-        ensure_roots_open(env, tenant, &node, &name, "pass --force")?;
+        ensure_roots_open(env, tenant, &names, &node, "pass --force")?;
     }
     let mut warnings: Vec<String> = Vec::new();
     for root in tenant.kept_roots().filter(|root| root.has_custodian(&node)) {
-        warnings.push(match opens(tenant, root, |member| *member != node) || !tenant.needs_root(root) {
+        warnings.push(match opens(tenant, &names, root, |member| *member != node) || !tenant.needs_root(root) {
             true => format!("{name} is a custodian of {}; once this takes effect, its share cannot be used", root.id),
             false => format!(
                 "without {name}, too few custodians are left to open the keys under {}. Do not erase their disks",
@@ -67,21 +70,22 @@ pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
 pub fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), AdminError> {
     let body = document.graph().get(proposal).and_then(|statement| statement.body());
     let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
-    let name = principal_names(env, tenant).name(node);
-    ensure_roots_open(env, tenant, node, &name, &format!("run `keymesh tenant displace {name} --force`"))
+    let names = principal_names(env, tenant);
+    ensure_roots_open(env, tenant, &names, node, &format!("run `keymesh tenant displace {} --force`", names.name(node)))
 }
 
 /// Returns an error if a needed root can be opened now, but not without this node. `to_force` says how to do it anyway.
 fn ensure_roots_open(
     env: &Env,
     tenant: &TenantState,
+    names: &Names,
     node: &NodeId,
-    name: &str,
     to_force: &str,
 ) -> Result<(), AdminError> {
+    let name = names.name(node);
     for root in tenant.needed_roots().filter(|root| root.live && root.has_custodian(node)) {
         // A custodian that is only stopped can return, so it counts.
-        if !opens(tenant, root, |_| true) || opens(tenant, root, |member| member != node) {
+        if !opens(tenant, names, root, |_| true) || opens(tenant, names, root, |member| member != node) {
             continue;
         }
         // Admins have to be able to displace nodes that were destroyed.
@@ -100,13 +104,12 @@ fn ensure_roots_open(
 }
 
 /// Returns true if the tenant has enough custodians that `stay` to open a root.
-fn opens(tenant: &TenantState, root: &Root, stay: impl Fn(&NodeId) -> bool) -> bool {
+fn opens(tenant: &TenantState, names: &Names, root: &Root, stay: impl Fn(&NodeId) -> bool) -> bool {
     let is_able =
-        |member: &&NodeId| tenant.nodes.contains_key(*member) && !tenant.lost.contains(*member) && stay(member);
-    let has_enough = |RootCommittee { spec, .. }: &RootCommittee| {
-        spec.members.iter().filter(is_able).count() >= spec.quorum().to_open()
-    };
-    root.committees.iter().all(has_enough)
+        |member: &&Member| member.can_contribute() && !tenant.lost.contains(&member.node) && stay(&member.node);
+    let has_enough =
+        |committee: &Committee| committee.members.iter().filter(is_able).count() >= committee.quorum().to_open();
+    layout_of(root, tenant, names).iter().all(has_enough)
 }
 
 /// Returns a member of the mesh that was displaced from the tenant, by its name or id.

@@ -34,7 +34,7 @@ impl Details {
         self.lone_providers(spec.committees.iter(), tenant);
         if !tenant.roots.contains_key(&root) {
             let harm = |who| format!("the root cannot be created with {who}; propose another");
-            self.fenced_custodians(&spec.committees, tenant, names, harm);
+            self.unusable_custodians(&spec.committees, tenant, names, harm);
         }
         if !spec.hardware.is_empty() {
             let each = spec.hardware.iter().map(|term| format!("{} {}", term.name, HEXLOWER.encode(&term.key)));
@@ -61,7 +61,7 @@ impl Details {
         let after: Vec<CommitteeSpec> = (0..).zip(&before).map(new).cloned().collect();
         self.lone_providers(after.iter(), tenant);
         self.weaknesses(&before, &after, tenant);
-        self.fenced_custodians([&change.spec], tenant, names, |who| format!("{who} cannot use a share"));
+        self.unusable_custodians([&change.spec], tenant, names, |who| format!("{who} cannot use a share"));
         if let Some(weakening) = root.and_then(|root| tenant.weakening(root, sharing.committee, &change.spec)) {
             self.change("custodians_that_a_quantum_computer_needs", Some(weakening.before), Some(weakening.after));
         }
@@ -141,18 +141,20 @@ impl Details {
         }
     }
 
-    /// Warns of the members whose identity two machines used. `harm` gets their names.
-    fn fenced_custodians<'s>(
+    /// Warns of the members whose identity two machines used, and of those that have left the mesh. `harm` gets their names.
+    fn unusable_custodians<'s>(
         &mut self,
         specs: impl IntoIterator<Item = &'s CommitteeSpec>,
         tenant: &TenantState,
         names: &Names,
-        harm: impl FnOnce(String) -> String,
+        harm: impl Fn(String) -> String,
     ) {
-        let members = specs.into_iter().flat_map(|spec| &spec.members);
-        let fenced: BTreeSet<NodeId> = members.filter(|node| tenant.cloned.contains(node)).copied().collect();
-        if !fenced.is_empty() {
-            self.warning("fenced_custodians", &fenced, harm(names.sorted(&fenced).join(", ")));
+        let members: BTreeSet<NodeId> = specs.into_iter().flat_map(|spec| &spec.members).copied().collect();
+        let removed = members.iter().copied().filter(|node| names.is_removed(node)).collect();
+        for (key, nodes) in [("fenced_custodians", &members & &tenant.cloned), ("removed_custodians", removed)] {
+            if !nodes.is_empty() {
+                self.warning(key, &nodes, harm(names.sorted(&nodes).join(", ")));
+            }
         }
     }
 

@@ -36,7 +36,7 @@ fn a_new_root_with_a_fenced_custodian_has_a_warning() {
 }
 
 #[test]
-fn a_reshare_to_a_fenced_custodian_has_a_warning() {
+fn a_reshare_to_a_fenced_or_removed_custodian_has_a_warning() {
     let document = folded(&TestTenant::new().tenant);
     let mut tenant = document.tenant().expect("a tenant").clone();
     let root = tenant.live_root().expect("a root");
@@ -50,6 +50,10 @@ fn a_reshare_to_a_fenced_custodian_has_a_warning() {
     assert_eq!(warned(&tenant), None);
     tenant.cloned.insert(change.spec.members[0]);
     assert_eq!(warned(&tenant), Some(json!([change.spec.members[0]])));
+
+    let (mut details, removed) = (Details::default(), change.spec.members[1]);
+    details.reshare(&document, &change, &tenant, &Names::default().with_removed_nodes([removed]));
+    assert_eq!(details.json["removed_custodians"], json!([removed]));
 }
 
 #[test]

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
+use keymesh_testnet::testnet::TIMEOUT;
+use keymesh_testnet::topology::Place;
 use serde_json::json;
 
 use super::everyday::Fixture;
@@ -22,10 +24,11 @@ fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
     assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
     let status = fixture.run_among(&[0, 1], &admin, 0, "root status --as @people/admin.key");
     assert_eq!(status["roots"][0]["committees"][0]["can_be_lost"]["releases"], 0, "n3 still runs: {status}");
-    assert!(status["command_warnings"].to_string().contains("n3 left the mesh"), "{status}");
+    assert!(status["command_warnings"].to_string().contains("2 of n1 n2 NODE"), "{status}");
 
     for (line, reason) in [
         ("node remove n2", "too few custodians of tenant acme"),
+        ("tenant displace n2", "without n2, too few custodians"),
         ("root reshare --to=2\tof\tn1\tn3", "n3 cannot get a share"),
     ] {
         let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("{line} --as @people/admin.key")).to_string();
@@ -81,7 +84,28 @@ fn an_approver_cannot_remove_a_custodian_that_has_become_necessary() {
 
     let refusal = fixture.run(&admin, 2, &format!("endorse {second} {third}")).to_string();
     assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
-    fixture.run_among(&[0, 1], &admin, 0, &format!("approve {third}"));
+    let said = fixture.run_among(&[0, 1], &admin, 0, &format!("approve {third}")).to_string();
+    assert!(said.contains("n3 holds a share"), "{said}");
     let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("approve {second}")).to_string();
     assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+}
+
+#[test]
+fn a_replacement_gives_no_share_to_a_custodian_that_was_removed_earlier() {
+    let binaries = Binaries::build().expect("the programs");
+    let mut fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
+    fixture.0.net.join(Place { name: "ovh-1", zone: "ovh/gra-1" }, "founder").expect("a successor");
+    let net = &fixture.0.net;
+    net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
+    let (founder, admin) = (net.cli_as("founder"), net.cli_as("admin"));
+    let staying = Vec::from_iter(net.all().into_iter().filter(|node| *node != net.at("aws-2")));
+    let removal = founder.run(["node", "remove", "aws-2"]).expect("it runs");
+    assert!(removal.succeeded(), "{}", removal.stderr);
+    net.wait_connected(&staying, TIMEOUT).expect("the others stay");
+
+    let line = ["node", "replace", "gcp-2", "--with", "ovh-1", "--wait=1m"];
+    let steps = admin.within(2 * TIMEOUT).run(line).expect("it runs").printed().value;
+    let status = admin.json(["root", "status", "--tenant", "acme"]).expect("a root").value;
+    let members = status["roots"][0]["committees"][0]["members"].as_array().expect("custodians");
+    assert!(members.contains(&json!("ovh-1")) && !members.contains(&json!("aws-2")), "{members:?} after {steps}");
 }

@@ -18,6 +18,7 @@ use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::handover::{Readiness, StepState};
+use crate::report::layout::Committee;
 use crate::report::outcome::StatementStatus;
 use crate::root::change;
 use crate::session::audit_log::saved;
@@ -149,8 +150,9 @@ impl Run {
         let successors = self.nodes.successors.iter().map(|card| card.node);
         let successors: Vec<NodeId> = successors.filter(|node| !state.lost.contains(node)).collect();
         // Other custodians that are gone cannot take part in the new committee either.
-        let is_gone = |node: &&NodeId| state.lost.contains(node) || !state.nodes.contains_key(node);
-        let leaving = tenant.leaving.iter().chain(committee.spec.members.iter().filter(is_gone)).copied().collect();
+        let layout = Committee::in_tenant(&committee.spec, state, &tenant.names);
+        let gone = layout.members.iter().filter(|member| state.lost.contains(&member.node) || !member.can_contribute());
+        let leaving = tenant.leaving.iter().copied().chain(gone.map(|member| member.node)).collect();
         let accepted = &state.accepted_providers;
         let handover = Handover { leaving: &leaving, successors: &successors, placed: &placed, accepted };
         let of = if root.committees.len() > 1 { format!(" --of-committee {}", place + 1) } else { String::new() };
@@ -307,8 +309,9 @@ impl Tenant<'_> {
             Body::PlaceNode(at) => vec![at.node],
             _ => Vec::new(),
         });
+        let stays = |node: &NodeId| !self.leaving.contains(node) && !self.names.is_removed(node);
         (self.state.enrolments.is_empty() && self.state.fleets.is_empty())
-            || placed.any(|node| self.state.nodes.contains_key(&node) && !self.leaving.contains(&node))
+            || placed.any(|node| self.state.nodes.contains_key(&node) && stays(&node))
     }
 
     fn has_one_of(&self, committee: &CommitteeSpec) -> bool {

@@ -132,7 +132,7 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
             Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
         }
         env.progress(harmless(&format!("{}\n", change.describe())));
-        proposal::warn_of_lost_redundancy(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))?;
+        proposal::check_before_asking(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))?;
         confirm_by_name(&name)?;
     } else {
         // The author could add proposals to the change after the script has checked it.
