@@ -300,14 +300,9 @@ pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names:
             if removed.is_empty() {
                 continue;
             }
-            let warning = format!(
-                "{} left the mesh, and can no longer help to open {}. Move it with `keymesh root reshare --to \"{}\"{}`. If too few \
-                 custodians are left for that, operators can run `keymesh node admit` again for a node that was not stolen",
-                list_words(&removed),
-                short(&root.id),
-                waiting_for::replaced(committee, &[]),
-                root_options::of(tenant, root, place)
-            );
+            let remedy = waiting_for::after_removal(committee, &removed, &root_options::of(tenant, root, place));
+            let (removed, root) = (list_words(&removed), short(&root.id));
+            let warning = format!("{removed} left the mesh, and can no longer help to open {root}. {remedy}");
             env.warn(WarningKind::LostRedundancy, warning);
         }
     }

@@ -279,11 +279,11 @@ fn shares_at(env: &Env, tenants: &[OwnTenant], card: &NodeCard, all: &[NodeCard]
                     true => format!(
                         "See what still needs this replaced root: keymesh root replace --status --tenant {name}"
                     ),
-                    false => format!(
-                        "Move the share to another node while the others are running: keymesh root reshare --tenant {name} \
-                         --to \"{}\"{of}",
-                        waiting_for::replaced(&committee, &[]),
-                    ),
+                    false => {
+                        let members = committee.members.iter().map(|member| &member.node);
+                        let removed = names.sorted(members.filter(|node| names.is_removed(node)));
+                        waiting_for::after_removal(&committee, &removed, &format!("{of} --tenant {name}"))
+                    }
                 };
                 let (node, tolerance) = (&card.name, fault_tolerance::line(&committee, &[]));
                 let gone = if all.len() == 1 { "it" } else { "the removed nodes" };

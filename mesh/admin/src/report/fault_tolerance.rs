@@ -128,7 +128,7 @@ pub fn describe(committees: &[Committee]) -> String {
         let of = of_committee(place, committees.len());
         let margins = FaultMargins::of(committee, lost(committee));
         lines.push(match margins.end {
-            0 => format!("Too few custodians{of} are left to open the root; restore others, or it is lost."),
+            0 => format!("Too few custodians{of} are left to open the root. Unless others return, only recovery holders can save it."),
             end => format!(
                 "If {}{of} {}, only recovery holders can save the root and the keys under it.",
                 count(end, "custodian"),
@@ -200,8 +200,7 @@ pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
     let why = format!("Changes stop if one custodian fails, because they need the votes of all {n}");
     Some(match (0..committee.faults).rev().find(fewer_faults) {
         Some(faults) => {
-            let default = usize::from(default_faults(n)) == faults;
-            let faults = if default { String::new() } else { format!(", faults {faults}") };
+            let faults = faults_clause(n, faults);
             format!(
                 "{why} (faults {}). While all of them run, change that: keymesh root reshare --to \"{} of {names}{faults}\"{of}",
                 committee.faults, committee.threshold
@@ -218,6 +217,11 @@ pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
 /// of the root would need every vote, so a lost custodian could never be replaced.
 pub fn default_faults(custodians: usize) -> u8 {
     u8::from(custodians >= 4)
+}
+
+/// Returns the end of a committee's text, which is empty for the default number of faults.
+pub(crate) fn faults_clause(custodians: usize, faults: usize) -> String {
+    if faults == usize::from(default_faults(custodians)) { String::new() } else { format!(", faults {faults}") }
 }
 
 #[cfg(test)]

@@ -19,6 +19,9 @@ use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 
+/// The zone and provider of displaced custodians, which the tenant no longer records. They count as one, to be safe.
+const UNKNOWN: &str = "unknown";
+
 /// The reason why a layout is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LayoutError {
@@ -176,7 +179,7 @@ impl Committee {
     fn of(spec: &CommitteeSpec, nodes: &BTreeMap<NodeId, Placement>, name: impl Fn(&NodeId) -> String) -> Self {
         let member = |node: &NodeId| {
             let facts = nodes.get(node);
-            let unknown = || "unknown".to_owned();
+            let unknown = || UNKNOWN.to_owned();
             Member {
                 node: *node,
                 name: name(node),
@@ -281,6 +284,17 @@ pub fn providers_that_open_alone(committees: &[Committee]) -> Vec<String> {
         committees.iter().all(|committee| committee.exposed_to(provider).len() >= committee.threshold)
     };
     providers(committees).into_iter().filter(opens).map(str::to_owned).collect()
+}
+
+/// Says that these providers can open a root alone. `root` names it.
+pub(crate) fn open_alone_words(providers: &[String], root: &str) -> String {
+    let known = Vec::from_iter(providers.iter().filter(|provider| *provider != UNKNOWN).cloned());
+    match known.is_empty() {
+        true => {
+            format!("it is not known whether one provider can open {root} alone, because its custodians were displaced")
+        }
+        false => format!("{} can open {root} alone", list_words(&known)),
+    }
 }
 
 /// Returns the custodians on the tenant's own hardware, if they hold a threshold of every committee.

@@ -6,6 +6,7 @@
 use keymesh_wire::body::HolderSet;
 use serde::Serialize;
 
+use super::fault_tolerance::{self, faults_clause};
 use super::layout::{Committee, Member, with_obstacles};
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
@@ -124,7 +125,30 @@ pub fn replaced(committee: &Committee, lost: &[String]) -> String {
     let stays = |member: &Member| member.can_contribute() && !lost.contains(&member.name);
     let names: Vec<&str> =
         committee.members.iter().map(|member| if stays(member) { &member.name } else { "NODE" }).collect();
-    format!("{} of {}", committee.threshold, names.join(" "))
+    format!("{} of {}{}", committee.threshold, names.join(" "), faults_clause(names.len(), committee.faults))
+}
+
+/// Says how to repair a committee whose `removed` members have left the mesh. `options` select it in commands.
+pub(crate) fn after_removal(committee: &Committee, removed: &[String], options: &str) -> String {
+    let (able, quorum) = (committee.members.len() - fault_tolerance::lost(committee), committee.quorum());
+    let to = format!("--to \"{}\"{options}", replaced(committee, &[]));
+    if able >= quorum.to_agree() {
+        return format!("Move the root while the other custodians are running: keymesh root reshare {to}");
+    }
+    let last_resort = match able >= quorum.to_open() {
+        true => format!("keymesh root reshare --lost {} {to}", removed.join(" ")),
+        false => "keymesh root recover --help".to_owned(),
+    };
+    format!(
+        "The others are too few to move the root, so {}. If the disks are destroyed: {last_resort}",
+        admit_again(removed)
+    )
+}
+
+/// Advises bringing back nodes that have left the mesh.
+pub(crate) fn admit_again(removed: &[String]) -> String {
+    let unless = if removed.len() == 1 { "it was" } else { "they were" };
+    format!("let operators admit {} again with `keymesh node admit`, unless {unless} stolen", list_words(removed))
 }
 
 /// Explains how to continue if the missing custodians never return.
@@ -186,6 +210,13 @@ mod tests {
         let stuck = WaitingFor::at(ResharingStep::Votes, &present.names(), |_| false, 2).expect("all are missing");
         let advice = "start n1, and replace n2 (displaced or removed) and n3 (permanently fenced)";
         assert!(stuck.describe(&present).contains(advice));
+    }
+
+    #[test]
+    fn an_advised_committee_keeps_its_faults() {
+        let five = |faults| committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, faults);
+        assert_eq!(replaced(&five(2), &names(&["n1"])), "3 of NODE n2 n3 n4 n5, faults 2");
+        assert_eq!(replaced(&five(1), &names(&["n1"])), "3 of NODE n2 n3 n4 n5");
     }
 
     #[test]

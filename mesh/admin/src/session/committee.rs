@@ -14,7 +14,7 @@ use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::limits;
 
 use crate::error::AdminError;
-use crate::report::fault_tolerance::default_faults;
+use crate::report::fault_tolerance::{default_faults, faults_clause};
 use crate::session::names;
 use crate::text::names::Names;
 
@@ -113,8 +113,7 @@ impl FromStr for CommitteeText {
 
 /// Writes a committee as users do.
 pub fn text_of(spec: &CommitteeSpec, names: &Names) -> String {
-    let is_usual = spec.faults == default_faults(spec.members.len());
-    let faults = if is_usual { String::new() } else { format!(", faults {}", spec.faults) };
+    let faults = faults_clause(spec.members.len(), spec.faults.into());
     format!("{} of {}{faults}", spec.threshold, names.list(&spec.members).join(" "))
 }
 

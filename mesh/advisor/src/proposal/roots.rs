@@ -151,7 +151,9 @@ impl Details {
     ) {
         let members: BTreeSet<NodeId> = specs.into_iter().flat_map(|spec| &spec.members).copied().collect();
         let removed = members.iter().copied().filter(|node| names.is_removed(node)).collect();
-        for (key, nodes) in [("fenced_custodians", &members & &tenant.cloned), ("removed_custodians", removed)] {
+        for (key, nodes) in
+            [("fenced_custodians", &members & &tenant.cloned), ("custodians_that_left_the_mesh", removed)]
+        {
             if !nodes.is_empty() {
                 self.warning(key, &nodes, harm(names.sorted(&nodes).join(", ")));
             }

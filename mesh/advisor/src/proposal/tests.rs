@@ -53,7 +53,7 @@ fn a_reshare_to_a_fenced_or_removed_custodian_has_a_warning() {
 
     let (mut details, removed) = (Details::default(), change.spec.members[1]);
     details.reshare(&document, &change, &tenant, &Names::default().with_removed_nodes([removed]));
-    assert_eq!(details.json["removed_custodians"], json!([removed]));
+    assert_eq!(details.json["custodians_that_left_the_mesh"], json!([removed]));
 }
 
 #[test]

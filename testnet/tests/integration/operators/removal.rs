@@ -10,6 +10,8 @@ use serde_json::json;
 
 use super::everyday::Fixture;
 
+const SUCCESSOR: Place = Place { name: "ovh-1", zone: "ovh/gra-1" };
+
 #[test]
 fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
     let fixture = Fixture(ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh"));
@@ -39,14 +41,13 @@ fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
 #[test]
 fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
     let binaries = Binaries::build().expect("the programs");
-    let fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
+    let mut fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
+    let running = [fixture.0.net.at("aws-1"), fixture.0.net.at("gcp-1"), fixture.0.net.at("azure-1")];
     let net = &fixture.0.net;
     fixture.run(&net.cli_as("founder"), 0, &format!("admin add admin={} --mesh", net.key_of("admin").display()));
     let (mesh, door, founder) = (net.mesh.expect("an id"), net.nodes[0].addresses.door, fixture.colleague("founder"));
     fixture.run(&founder, 0, &format!("context set --mesh {mesh} --door {door} --refresh"));
-    let stopped = [net.at("aws-2"), net.at("gcp-2")];
-    net.kill(&stopped);
-    let running = Vec::from_iter(net.all().into_iter().filter(|node| !stopped.contains(node)));
+    net.kill(&[net.at("aws-2"), net.at("gcp-2")]);
 
     let said = fixture.run_among(&running, &founder, 0, "node remove aws-2 --as @people/founder.key").to_string();
     assert!(said.contains("tenants that were not checked: acme."), "{said}");
@@ -59,6 +60,21 @@ fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
     let report = fixture.run_among(&running, &net.cli_as("admin"), 0, "tenant trust-report acme");
     assert!(report["command_warnings"].to_string().contains("aws-2 and gcp-2 left the mesh"), "{report}");
     assert_eq!(report["roots"][0]["custodians_no_longer_placed"], json!(["aws-2", "gcp-2"]), "{report}");
+
+    // A reshare would wait forever for the votes of the removed nodes.
+    assert!(status["command_warnings"].to_string().contains("--lost aws-2 gcp-2"), "{status}");
+    for operator in ["founder", "admin"] {
+        fixture.run_among(&running, &net.cli_as(operator), 0, "mesh lost aws-2 gcp-2");
+    }
+    let successor = fixture.0.net.launch(SUCCESSOR).expect("a successor");
+    let net = &fixture.0.net;
+    let line = format!("node replace aws-2 gcp-2 --with {}/invite.json", net.nodes[successor].dir.display());
+    let advice = net.wait("advice for the removed custodians", TIMEOUT, || {
+        let steps = net.cli_as("admin").within(2 * TIMEOUT).run(line.split(' '))?.printed().value["steps"].to_string();
+        Ok(if steps.contains("too few custodians") { Ok(steps) } else { Err(steps) })
+    });
+    let advice = advice.expect("the mesh admits the successor");
+    assert!(advice.contains("admit aws-2 and gcp-2 again") && !advice.contains("start aws-2"), "{advice}");
 
     // Changes have stopped already, but releases still work.
     let refusal = fixture.run_among(&running, &net.cli_as("admin"), 2, "node remove aws-1").to_string();
@@ -94,7 +110,7 @@ fn an_approver_cannot_remove_a_custodian_that_has_become_necessary() {
 fn a_replacement_gives_no_share_to_a_custodian_that_was_removed_earlier() {
     let binaries = Binaries::build().expect("the programs");
     let mut fixture = Fixture(ReadyMesh::start(binaries, None, Duration::from_secs(60)).expect("a mesh"));
-    fixture.0.net.join(Place { name: "ovh-1", zone: "ovh/gra-1" }, "founder").expect("a successor");
+    fixture.0.net.join(SUCCESSOR, "founder").expect("a successor");
     let net = &fixture.0.net;
     net.wait_connected(&net.all(), TIMEOUT).expect("one mesh");
     let (founder, admin) = (net.cli_as("founder"), net.cli_as("admin"));
@@ -103,7 +119,7 @@ fn a_replacement_gives_no_share_to_a_custodian_that_was_removed_earlier() {
     assert!(removal.succeeded(), "{}", removal.stderr);
     net.wait_connected(&staying, TIMEOUT).expect("the others stay");
 
-    let line = ["node", "replace", "gcp-2", "--with", "ovh-1", "--wait=1m"];
+    let line = ["node", "replace", "gcp-2", "--with", "ovh-1", "--wait=3m"];
     let steps = admin.within(2 * TIMEOUT).run(line).expect("it runs").printed().value;
     let status = admin.json(["root", "status", "--tenant", "acme"]).expect("a root").value;
     let members = status["roots"][0]["committees"][0]["members"].as_array().expect("custodians");

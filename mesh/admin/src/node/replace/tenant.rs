@@ -18,8 +18,9 @@ use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::handover::{Readiness, StepState};
-use crate::report::layout::Committee;
+use crate::report::layout::{Committee, with_obstacles};
 use crate::report::outcome::StatementStatus;
+use crate::report::waiting_for::admit_again;
 use crate::root::change;
 use crate::session::audit_log::saved;
 use crate::session::change_set::{ChangeSet, name_of, status_of};
@@ -162,9 +163,11 @@ impl Run {
             return blocked(format!("{id} is frozen; replace it first: keymesh root replace --help"));
         }
         let Some(spec) = handover.committee(&root.specs(), place.into()) else {
+            let unable = with_obstacles(layout.members.iter().filter(|member| !tenant.leaving.contains(&member.node)));
+            let without = if unable.is_empty() { unable } else { format!(" and without {unable}") };
             return blocked(format!(
-                "with these nodes, {id} would not survive the loss of one, or a provider could open it alone; name more \
-                 nodes after --with, or place nodes with `keymesh tenant place {}` and choose the custodians: \
+                "with these nodes{without}, {id} would not survive the loss of one, or a provider could open it alone; name more \
+                 nodes after --with, or place nodes with `keymesh tenant place NODE {}` and choose the custodians: \
                  keymesh root reshare {options} --to \"T of NODE ...\"",
                 tenant.option()
             ));
@@ -172,14 +175,18 @@ impl Run {
         let silent = without_quorum(&committee.spec, &self.up).unwrap_or_default();
         let can_open = committee.spec.members.len() - silent.len() >= committee.spec.quorum().to_open();
         if !can_open || !silent.iter().all(|node| tenant.is_declared_lost(node)) {
+            let (removed, stopped): (Vec<NodeId>, Vec<NodeId>) =
+                silent.iter().partition(|node| tenant.names.is_removed(node));
+            let start = (!stopped.is_empty()).then(|| format!("start {}", list_words(&tenant.names.sorted(&stopped))));
+            let admit = (!removed.is_empty()).then(|| admit_again(&tenant.names.sorted(&removed)));
+            let remedy = Vec::from_iter(start.into_iter().chain(admit)).join(", and ");
             let (silent, to) = (tenant.names.sorted(&silent), text_of(&spec, &tenant.names));
             let command = match can_open {
                 true => format!("keymesh root reshare {options} --lost {} --to \"{to}\"", silent.join(" ")),
                 false => "keymesh root recover --help".to_owned(),
             };
             return blocked(format!(
-                "too few custodians of {id} answer; start {}, or if their disks are destroyed: {command}",
-                list_words(&silent)
+                "too few custodians of {id} answer; {remedy}, or if their disks are destroyed: {command}"
             ));
         }
         let sharing = EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 };

@@ -13,7 +13,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 use crate::report::fault_tolerance::of_committee;
-use crate::report::layout::Committee;
+use crate::report::layout::{Committee, open_alone_words};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::time::moment;
@@ -186,7 +186,7 @@ fn frozen_words(epoch: &EpochAge, of: &str) -> Option<String> {
 
 fn older_words(epochs: &[EpochAge], alone: &[String]) -> Option<String> {
     (epochs.iter().any(|epoch| !epoch.older.is_empty()) && !alone.is_empty())
-        .then(|| format!("WARNING: with shares of older epochs, {} can open it alone.", list_words(alone)))
+        .then(|| format!("WARNING: with shares of older epochs, {}.", open_alone_words(alone, "it")))
 }
 
 #[cfg(test)]

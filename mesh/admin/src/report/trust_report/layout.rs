@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::report::fault_tolerance::{self, of_committee};
 use crate::report::layout::{
-    Committee, choose, custodians_of_several, members_that, own_custodians_that_open_alone, phrase,
+    Committee, choose, custodians_of_several, members_that, open_alone_words, own_custodians_that_open_alone, phrase,
     provider_sets_that_open, providers_that_open_alone, providers_that_stop_opening, zones_that_delay_revocation,
     zones_that_stop_enrolment, zones_that_stop_opening,
 };
@@ -116,7 +116,7 @@ fn shared_words(committees: &[Committee]) -> Option<String> {
 /// Returns a warning about providers that can open the root alone.
 fn alone_words(committees: &[Committee]) -> Option<String> {
     let alone = providers_that_open_alone(committees);
-    (!alone.is_empty()).then(|| format!("WARNING: {} can open it alone.", list_words(&alone)))
+    (!alone.is_empty()).then(|| format!("WARNING: {}.", open_alone_words(&alone, "it")))
 }
 
 /// Returns ` or more` if custodians with several shares make some minimal sets smaller than others.
@@ -276,6 +276,13 @@ mod tests {
         let words = describe(&[committee]);
         let said = "WARNING: n2 has left the tenant or the mesh: its shares can still be stolen";
         assert!(words.contains(said), "{words}");
+    }
+
+    #[test]
+    fn displaced_custodians_are_not_said_to_be_at_one_provider() {
+        let words = describe(&[committee(&["unknown/a", "unknown/b", "azure/a"], 2, 0)]);
+        assert!(words.contains("WARNING: it is not known whether one provider can open it alone"), "{words}");
+        assert!(!words.contains("unknown can open"), "{words}");
     }
 
     #[test]

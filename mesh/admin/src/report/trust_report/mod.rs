@@ -23,6 +23,7 @@ use super::accused::Accused;
 use super::fault_tolerance;
 use super::halts::KnownHalt;
 use super::post_quantum::QuantumReport;
+use crate::report::layout::open_alone_words;
 use crate::text::Render;
 use crate::text::format::{count, indent, list_words, printable};
 use crate::text::names::Names;
@@ -171,7 +172,7 @@ impl TrustReport {
             ([], _) => format!("Tenant {name} has no root, so there is nothing to open."),
             (_, []) => format!("No single provider can open the root of tenant {name}."),
             (_, alone) => {
-                format!("WARNING: {} can open the root of tenant {name} alone.", printable(&list_words(alone)))
+                format!("WARNING: {}.", printable(&open_alone_words(alone, &format!("the root of tenant {name}"))))
             }
         }];
         lines.extend(self.warnings().iter().map(|warning| printable(warning)));
