@@ -322,7 +322,7 @@ fn commands_in_the_manual_are_accepted() {
 #[test]
 fn commands_that_help_against_conditions_are_accepted() {
     for condition in keymesh_advisor::conditions::CONDITIONS {
-        let remedy = condition.remedy_for("acme");
+        let remedy = condition.remedy_for("acme").replace("T of NODE ...", "2 of n1 n2 n3");
         for command in remedy.split('`').skip(1).step_by(2).filter_map(manual_command) {
             if let Err(error) = Cli::try_parse_from(&command) {
                 panic!("{}: {}: {error}", condition.code, command.join(" "));

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::words;
-use keymesh_wire::body::{CommitteeSpec, Placement};
+use keymesh_mesh::state::Document;
+use keymesh_wire::body::{Body, CommitteeSpec, Placement};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::limits;
 use keymesh_wire::quorum::{ImpossibleCommittee, Quorum};
@@ -19,8 +20,8 @@ use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 
-/// The zone and provider of displaced custodians, which the tenant no longer records. They count as one, to be safe.
-const UNKNOWN: &str = "unknown";
+/// The zone and provider of displaced custodians, which a tenant's state lacks. No provider can have this name.
+const UNKNOWN: &str = "(unknown)";
 
 /// The reason why a layout is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -174,6 +175,23 @@ impl Committee {
             member.fenced = tenant.whole().is_some_and(|whole| whole.cloned.contains(&member.node));
         }
         committee
+    }
+
+    /// Adds the last locations of displaced members, because their providers may still have their disks.
+    pub(crate) fn with_former_locations(mut self, document: &Document) -> Self {
+        let (graph, authority) = (document.graph(), document.authority());
+        for member in self.members.iter_mut().filter(|member| member.provider == UNKNOWN) {
+            let effective = graph.frame().iter().filter(|index| authority.is_effective(**index));
+            let mut placements = effective.flat_map(|index| match graph.entries()[*index].statement.body() {
+                Some(Body::TenantGenesis(genesis)) => genesis.nodes.as_slice(),
+                Some(Body::PlaceNode(placement)) => std::slice::from_ref(placement),
+                _ => &[],
+            });
+            if let Some(last) = placements.rfind(|placement| placement.node == member.node) {
+                (member.zone, member.provider, member.own) = (last.zone.clone(), last.provider.clone(), last.own);
+            }
+        }
+        self
     }
 
     fn of(spec: &CommitteeSpec, nodes: &BTreeMap<NodeId, Placement>, name: impl Fn(&NodeId) -> String) -> Self {

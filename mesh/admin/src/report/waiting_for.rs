@@ -148,7 +148,10 @@ pub(crate) fn after_removal(committee: &Committee, removed: &[String], options: 
 /// Advises bringing back nodes that have left the mesh.
 pub(crate) fn admit_again(removed: &[String]) -> String {
     let unless = if removed.len() == 1 { "it was" } else { "they were" };
-    format!("let operators admit {} again with `keymesh node admit`, unless {unless} stolen", list_words(removed))
+    format!(
+        "let operators admit {} again with `keymesh node admit INVITE`, unless {unless} stolen",
+        list_words(removed)
+    )
 }
 
 /// Explains how to continue if the missing custodians never return.

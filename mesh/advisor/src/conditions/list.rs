@@ -107,7 +107,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
         .remedy(
             "copy the data of volumes that are still open, and erase no former custodian; for new keys, run `keymesh root replace \
-             ROOT --to \"2 of NODE NODE NODE\" --tenant TENANT` once another root opens; if none opens or can be recovered, create \
+             ROOT --to \"T of NODE ...\" --tenant TENANT` once another root opens; if none opens or can be recovered, create \
              another tenant",
         )
         // If no other root is left, the next condition applies, too.
@@ -116,7 +116,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(
             "start the missing nodes, and repair those that serve no agents; if their disks are lost and the root has \
-             recovery holders: `keymesh root recover --to \"2 of NODE NODE NODE\" --tenant TENANT`",
+             recovery holders: `keymesh root recover --to \"T of NODE ...\" --tenant TENANT`",
         )
         .after(10)
         .stops(Stops::AfterLeases),
@@ -133,7 +133,7 @@ pub static CONDITIONS: &[Condition] = &[
         .details_for(Audience::Everyone),
     Condition::new(SUSPENDED_CUSTODY, Critical, Check::Tenant(tenant::suspended_custody))
         .says("custodians agreed on two different epochs, so no keys are released once the current leases end")
-        .remedy("replace the root: `keymesh root replace --to \"2 of NODE NODE NODE\" --tenant TENANT`")
+        .remedy("replace the root: `keymesh root replace --to \"T of NODE ...\" --tenant TENANT`")
         .stops(Stops::AfterLeases),
     Condition::new(LOST_VERSIONS, Critical, Check::Tenant(lost_roots::replaced))
         .says("a lost root was replaced, but the key versions that only it protected never open again")
@@ -180,7 +180,7 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("no-spare-custodian", Warning, Check::Tenant(custody::no_spare))
         .says("if one more custodian fails, no keys are released, and if its disk is lost, all keys may be lost")
         .remedy(
-            "start or repair the named nodes, or replace them: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant \
+            "start or repair the named nodes, or replace them: `keymesh root reshare --to \"T of NODE ...\" --tenant \
              TENANT`, with `--lost NODE` for a destroyed one",
         )
         .after(600)
@@ -212,13 +212,13 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("needed-nodes", Warning, Check::Survey(survey::needed))
         .says("tenants need nodes that the mesh removed, for their votes or shares of a root")
         .remedy(
-            "do not erase them before an admin has moved the root: `keymesh root reshare --to \"2 of NODE NODE NODE\" \
+            "do not erase them before an admin has moved the root: `keymesh root reshare --to \"T of NODE ...\" \
              --tenant TENANT`; if too few custodians are left, admit the nodes again: `keymesh node admit INVITE`",
         ),
     Condition::new(STUCK_CHANGES, Warning, Check::Tenant(custody::stuck_changes))
         .says("too few custodians answer for new machines, admins, roles and policies")
         .remedy(
-            "start them; if their disks are lost: `keymesh root reshare --lost NODE --to \"2 of NODE NODE NODE\" \
+            "start them; if their disks are lost: `keymesh root reshare --lost NODE --to \"T of NODE ...\" \
              --tenant TENANT`",
         )
         .after(60),
@@ -240,7 +240,7 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("dishonest-custodian", Warning, Check::Tenant(tenant::dishonest_custodians))
         .says("a custodian sent false data, or two machines use its identity")
         .remedy(
-            "find out who runs it, and replace it: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant \
+            "find out who runs it, and replace it: `keymesh root reshare --to \"T of NODE ...\" --tenant \
              TENANT`",
         ),
     Condition::new("cloned-machines", Warning, Check::Tenant(tenant::cloned_machines))
@@ -482,10 +482,10 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("raise it with `keymesh namespace quota PATH 100000 --tenant TENANT`, or destroy old keys"),
     Condition::new("one-provider", Info, Check::Tenant(custody::one_provider))
         .says("one provider has enough shares of the root key to open it alone")
-        .remedy("add nodes elsewhere, then move the keys: `keymesh root replace --to \"2 of NODE NODE NODE\" --tenant TENANT`"),
+        .remedy("add nodes elsewhere, then move the keys: `keymesh root replace --to \"T of NODE ...\" --tenant TENANT`"),
     Condition::new("one-zone", Info, Check::Tenant(tenant::one_zone))
         .says("the failure of a single zone stops key releases")
-        .remedy("add custodians in other zones: `keymesh root reshare --to \"2 of NODE NODE NODE\" --tenant TENANT`"),
+        .remedy("add custodians in other zones: `keymesh root reshare --to \"T of NODE ...\" --tenant TENANT`"),
     Condition::new("one-operator", Info, Check::Mesh(mesh::one_operator))
         .says("only one operator can change the mesh, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --mesh`"),

@@ -36,6 +36,17 @@ fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
         let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("{line} --as @people/admin.key")).to_string();
         assert!(refusal.contains(reason), "{refusal}");
     }
+
+    // The disk of a displaced custodian stays with its provider.
+    let report = || fixture.run_among(&[0, 1], &admin, 0, "tenant trust-report --as @people/admin.key");
+    let before = report()["roots"][0]["provider_sets_that_open"].take();
+    fixture.run_among(&[0, 1], &admin, 0, "tenant displace n3 --as @people/admin.key");
+    let displaced = net.wait("the displacement", TIMEOUT, || {
+        let roots = fixture.run_among(&[0, 1], &admin, 0, "root status --as @people/admin.key")["roots"].to_string();
+        Ok(if roots.contains("unknown") { Ok(()) } else { Err(roots) })
+    });
+    displaced.expect("the tenant forgets where n3 is");
+    assert_eq!(report()["roots"][0]["provider_sets_that_open"], before);
 }
 
 #[test]
@@ -69,12 +80,12 @@ fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
     let successor = fixture.0.net.launch(SUCCESSOR).expect("a successor");
     let net = &fixture.0.net;
     let line = format!("node replace aws-2 gcp-2 --with {}/invite.json", net.nodes[successor].dir.display());
-    let advice = net.wait("advice for the removed custodians", TIMEOUT, || {
+    let advised = net.wait("advice for the removed custodians", TIMEOUT, || {
         let steps = net.cli_as("admin").within(2 * TIMEOUT).run(line.split(' '))?.printed().value["steps"].to_string();
-        Ok(if steps.contains("too few custodians") { Ok(steps) } else { Err(steps) })
+        let is_right = steps.contains("admit aws-2 and gcp-2 again") && !steps.contains("start aws-2");
+        Ok(if is_right { Ok(()) } else { Err(steps) })
     });
-    let advice = advice.expect("the mesh admits the successor");
-    assert!(advice.contains("admit aws-2 and gcp-2 again") && !advice.contains("start aws-2"), "{advice}");
+    advised.expect("starting them would not help");
 
     // Changes have stopped already, but releases still work.
     let refusal = fixture.run_among(&running, &net.cli_as("admin"), 2, "node remove aws-1").to_string();

@@ -96,7 +96,7 @@ pub fn epochs(document: &Document, root: &Root, tenant: &TenantState, names: &Na
             .iter()
             .map(|past| Older {
                 number: past.epoch,
-                committee: Committee::in_tenant(&past.spec, tenant, names),
+                committee: Committee::in_tenant(&past.spec, tenant, names).with_former_locations(document),
                 erased: names.sorted(&past.erased),
                 closes: past.spec.quorum().to_close(),
             })

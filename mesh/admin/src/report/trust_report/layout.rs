@@ -280,9 +280,9 @@ mod tests {
 
     #[test]
     fn displaced_custodians_are_not_said_to_be_at_one_provider() {
-        let words = describe(&[committee(&["unknown/a", "unknown/b", "azure/a"], 2, 0)]);
+        let words = describe(&[committee(&["(unknown)/a", "(unknown)/b", "azure/a"], 2, 0)]);
         assert!(words.contains("WARNING: it is not known whether one provider can open it alone"), "{words}");
-        assert!(!words.contains("unknown can open"), "{words}");
+        assert!(!words.contains("(unknown) can open"), "{words}");
     }
 
     #[test]

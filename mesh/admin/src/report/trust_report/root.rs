@@ -121,7 +121,8 @@ impl RootTrust {
     pub fn of(document: &Document, root: &Root, tenant: &TenantState, names: &Names, now: WallTime) -> Self {
         let accused = root.committees.iter().map(|committee| accused(committee, tenant, names)).collect();
         let epochs = epochs(document, root, tenant, names);
-        let layout = layout_of(root, tenant, names);
+        let layout = layout_of(root, tenant, names).into_iter();
+        let layout = Vec::from_iter(layout.map(|committee| committee.with_former_locations(document)));
         Self {
             decisions: RootDecisions::of(root),
             opens_with: hardware_terms::opens_with(&layout, root.hardware.iter().map(|served| &served.term)),
