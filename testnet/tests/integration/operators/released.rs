@@ -384,16 +384,17 @@ keymesh-agent --config fifth/vm-1/agent.toml --metadata 127.0.0.1:7651 volume un
 
 /// This is the sixth release's mesh after an upgrade, with the new tenant `sixth`. Its root was replaced, and its holders passed a
 /// drill. The volume of `sixth/db-6` moved to the new root. `context.audit` has the log of the removed node n4, and
-/// `sixth/declared` has the files that declare a disk with `--grow` and `--copy-files`.
+/// `sixth/declared` has the files that declare a disk with `--grow` and `--copy-files`. The programs of 330e5ec wrote the data;
+/// the release differs from them only in checks, reports and advice.
 #[test]
 fn the_seventh_release_is_compatible_and_its_continuous_backup_restores() {
-    let stored = opens_completely("330e5ec", &TENANTS);
+    let stored = opens_completely("91dab61", &TENANTS);
     let under_the_new_root = r#"
 keymesh-agent --config sixth/db-6/agent.toml volume unlock --test --file sixth/db-6/disk.img
 keymesh-agent --config sixth/db-6/agent.toml key get "$(cat sixth/db-6/disk.id)" --reveal | cmp - sixth/db-6/disk.value"#;
     restore(&stored, &merge(&stored, "sixth/continuous"), "acme sixth", under_the_new_root);
     drop(stored);
-    scripts_still_work(&Binaries::build().expect("the programs"), "330e5ec", &[]);
+    scripts_still_work(&Binaries::build().expect("the programs"), "91dab61", &[]);
 }
 
 #[test]
