@@ -224,12 +224,18 @@ impl Tenant {
         });
     }
 
-    /// Trusts the signer of the identity documents, and registers a launcher for the whole tenant.
+    /// Trusts the signer of the identity documents, and registers a launcher for the whole tenant. Waits until the
+    /// custodians have made both final, because they refuse enrolments until then.
     pub fn accept_machines(&mut self) {
         let certificate = machines::aws().certificate().der().to_vec();
         let root = EvidenceRoot { kind: EvidenceKind::AwsInstanceIdentity, certificate };
         self.say(&Body::TrustEvidence(root), &admin(), vec![]);
         self.register_launcher(&machines::launcher(), "deploy", Scope::Tenant);
+        eventually("a trusted signer and a launcher", || {
+            let state = self.read();
+            let has_launcher = state.grants.iter().any(|grant| grant.principal == machines::launcher().principal());
+            (has_launcher && !state.evidence_roots.is_empty()).then_some(())
+        });
     }
 
     pub fn register_launcher(&mut self, launcher: &Identity, name: &str, scope: Scope) {
