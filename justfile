@@ -168,7 +168,7 @@ packages:
 release: interfaces
     .ci/release
 
-# Check that the public Rust items of the last release still exist, with cargo-semver-checks
+# Check that the two client libraries keep the documented items of the last release, with cargo-semver-checks
 interfaces:
     .ci/interfaces
 

@@ -1,6 +1,5 @@
-//! Tests of the workspace as a whole: its documentation, its dependencies and its public interfaces.
+//! Tests of the workspace as a whole: its documentation and its dependencies.
 
 mod docs;
 mod layers;
-mod released_api;
 mod same_features;

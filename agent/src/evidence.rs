@@ -7,9 +7,6 @@ use keymesh_wire::evidence::Piece;
 use keymesh_wire::{certificates, text};
 use serde_json::Value;
 
-#[doc(hidden)]
-pub use crate::released::evidence::*;
-
 /// Returns the piece that names a machine that no provider identifies.
 pub fn join(name: &str) -> Piece {
     let name = name.trim().trim_start_matches("join:").to_lowercase();
@@ -21,8 +18,6 @@ pub fn join(name: &str) -> Piece {
 pub enum EvidenceFileError {
     #[error("is empty; check the command that should have written it")]
     Empty,
-    #[error("is {0}")]
-    Foreign(&'static str),
     /// The document alone. It proves nothing, because anyone can write it.
     #[error("is the identity document without its signature; {FETCH}")]
     Unsigned,
@@ -54,9 +49,6 @@ const FETCH: &str = "save the response of the metadata service to /latest/dynami
 pub fn read(kind: Option<EvidenceKind>, bytes: &[u8]) -> Result<Piece, EvidenceFileError> {
     if bytes.trim_ascii().is_empty() {
         return Err(EvidenceFileError::Empty);
-    }
-    if let Some(other) = text::describe_other_file_type(bytes) {
-        return Err(EvidenceFileError::Foreign(other));
     }
     let carried = CarriedText::decode(bytes).ok();
     let text = carried.as_ref().map(|text| text.expose_str().trim());

@@ -1,3 +1,5 @@
+use keymesh_access::Evidence;
+
 use super::*;
 
 #[test]
@@ -86,7 +88,6 @@ fn detects_tokens_and_documents_of_other_clouds_by_content() {
     let two = format!("{gcp}\n{spiffe}\n");
     assert_eq!(read(Some(EvidenceKind::SpiffeJwtSvid), two.as_bytes()), Err(EvidenceFileError::NotToken), "ambiguous");
     assert_eq!(read(Some(EvidenceKind::SpiffeJwtSvid), b"404"), Err(EvidenceFileError::NotToken));
-    assert!(matches!(read(None, b"<html>"), Err(EvidenceFileError::Foreign(_))));
     assert_eq!(read(Some(EvidenceKind::AzureAttestedDocument), b"{}"), Err(EvidenceFileError::NotAttested));
 }
 

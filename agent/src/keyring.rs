@@ -15,9 +15,6 @@ use std::thread;
 use keymesh_client::data_key::DataKey;
 use keymesh_wire::time::Millis;
 
-#[doc(hidden)]
-pub use crate::released::keyring::*;
-
 /// Maximum length of a key's name, in bytes. The kernel allows up to 4,095.
 pub const MAX_NAME: usize = 255;
 

@@ -34,14 +34,14 @@ pub mod network;
 mod packages;
 pub mod passphrase;
 pub mod prompts;
-mod released;
 pub mod shell;
 pub mod space;
 pub mod systemd;
 pub mod volume;
 
-#[doc(hidden)]
-pub use released::root::*;
+// `fake` belongs to `keymesh-client`, and finds this there as `crate::system`.
+#[cfg(test)]
+use keymesh_client::system;
 
 // Agents and gateways must not contain the code that leaves out checks on purpose.
 const _: () = assert!(!keymesh_client::mutant::COMPILED_IN, "an agent must not be compiled with the feature `mutants`");

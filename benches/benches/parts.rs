@@ -5,8 +5,8 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use keymesh_agent::system::{randomness, wall};
 use keymesh_benches::fixture::{Fixture, generate};
+use keymesh_client::system::{randomness, wall};
 use keymesh_custody::epochs::{Change, Deal, EpochSecret, deal, redistribute, take};
 use keymesh_custody::{BoundPartial, Capsule, Ristretto, combine, open_partial, seal};
 use keymesh_mesh::cold_store::Ciphertexts;

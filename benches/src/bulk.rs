@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_client::system::{random_bytes, randomness, wall};
 use keymesh_wire::api::Submit;
 use keymesh_wire::body::{Body, NewKey, WrappedVersion, key_id};
 use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, MeshId, Nonce, StatementId, TenantId, VersionId};

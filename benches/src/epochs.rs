@@ -6,8 +6,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::Client;
-use keymesh_agent::system::wall;
+use keymesh_client::client::Client;
+use keymesh_client::system::wall;
 use keymesh_testnet::epochs::{EpochDurations, EpochTimeline};
 use keymesh_testnet::topology::Place;
 use keymesh_wire::body::{Body, EpochRef, Reshare};

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use keymesh_agent::error::ClientError;
-use keymesh_agent::quorum::QuorumError;
+use keymesh_access::quorum::QuorumError;
+use keymesh_client::error::ClientError;
 use keymesh_custody::{CapsuleError, DecodeError};
 use keymesh_server::config::ConfigError;
 use keymesh_server::disk::error::DiskError;

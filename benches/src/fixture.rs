@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_client::system::{random_bytes, randomness, wall};
 use keymesh_custody::{Committee, Dkg, DkgMessage, KeyShare, MemberIndex, Output, Ristretto, RootPublic};
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::release::ReleaseRequest;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::system::{random_bytes, wall};
+use keymesh_client::system::{random_bytes, wall};
 use keymesh_mesh::state::authority::{ChainLink, EVERY_DOCUMENT};
 use keymesh_server::config::Config;
 use keymesh_server::disk::cold_store::put_link;

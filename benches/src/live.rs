@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::{Client, Session, Trust};
-use keymesh_agent::enrol::Evidence;
-use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_access::enrol::Evidence;
+use keymesh_client::client::{Client, Session, Trust};
+use keymesh_client::system::{random_bytes, randomness, wall};
 use keymesh_server::config::{Addresses, Config, TenantCreators};
 use keymesh_server::keyfile::{self, KeyKind};
 use keymesh_testnet::binaries::Binaries;

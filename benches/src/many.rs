@@ -10,8 +10,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::{Client, Trust};
-use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_client::client::{Client, Trust};
+use keymesh_client::system::{random_bytes, randomness, wall};
 use keymesh_mesh::state::authority::{ChainLink, EVERY_DOCUMENT};
 use keymesh_server::config::{Addresses, Config, TenantCreators};
 use keymesh_server::disk::cold_store::put_link;

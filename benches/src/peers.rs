@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keymesh_agent::client::request_for;
+use keymesh_client::client::request_for;
 use keymesh_wire::sign::Identity;
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 //! There is a founder, two admins (one of them is the founder) and a launcher. Everything except changes of a root
 //! needs only one admin.
 
-use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_client::system::{random_bytes, randomness, wall};
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_wire::body::{
     Body, CommitteeSpec, CustodyClass, EvidenceKind, EvidenceRoot, Generation, MeshGenesis, NewKey, NewKeyring,

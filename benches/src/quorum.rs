@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::Client;
-use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest, RootPin};
-use keymesh_agent::system::{randomness, wall};
+use keymesh_access::quorum::{BlindReleaseRequest, KeyRequest, RootPin};
+use keymesh_client::client::Client;
+use keymesh_client::system::{randomness, wall};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::sign::Identity;
 use serde::Serialize;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::system::wall;
+use keymesh_client::system::wall;
 use keymesh_wire::body::{Body, EpochRef};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::WallTime;

@@ -10,7 +10,7 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::Session;
+use keymesh_client::client::Session;
 use keymesh_server::disk::audit_log::{Records, log_id};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;

@@ -11,10 +11,10 @@ use std::sync::{Arc, Barrier};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::{Client, Trust, request_for};
-use keymesh_agent::error::ClientError;
-use keymesh_agent::node_pool::Times;
-use keymesh_agent::system::random_bytes;
+use keymesh_access::node_pool::Times;
+use keymesh_client::client::{Client, Trust, request_for};
+use keymesh_client::error::ClientError;
+use keymesh_client::system::random_bytes;
 use keymesh_testnet::testnet::Node;
 use keymesh_wire::ids::{KeyId, TenantId};
 use keymesh_wire::sign::Identity;

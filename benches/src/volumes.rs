@@ -15,7 +15,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_testnet::packages;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::sign::Identity;

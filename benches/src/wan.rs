@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::{Client, Session};
+use keymesh_client::client::{Client, Session};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::testnet::Testnet;
 use keymesh_testnet::topology::{Addresses, THREE_CLOUDS};

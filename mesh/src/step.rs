@@ -168,16 +168,14 @@ pub enum Channel {
     Spread,
     /// Ceremonies, leases, releases, enrolments.
     Custody,
-    /// Repairs of shares with one-time keys. Peers of earlier versions do not support it.
+    /// Repairs of shares with one-time keys.
     Repair,
-    /// Comparisons of documents by bucket, which the core accepts as [`Input::Spread`]. Peers of earlier versions do
-    /// not support it.
+    /// Comparisons of documents by bucket, which the core accepts as [`Input::Spread`].
     Compare,
     /// Messages that a common peer passes on, which the caller handles itself: see [`crate::relay`]. Peers of earlier
     /// versions do not support it.
     Relay,
-    /// The ballots that voters announce, which the core accepts as [`Input::Spread`]. Peers of earlier versions do not
-    /// support it.
+    /// The ballots that voters announce, which the core accepts as [`Input::Spread`].
     Ballots,
 }
 

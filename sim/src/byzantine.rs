@@ -451,8 +451,8 @@ impl ByzantineNode {
             | CustodyMessage::SeedAsk(_)
             | CustodyMessage::SecretsAsk(..)
             | CustodyMessage::Secrets(..)
+            | CustodyMessage::Repair(_)
             | CustodyMessage::CountAsk(_) => Some(message),
-            CustodyMessage::Repair(envelopes) => self.alter_repair(around, envelopes).map(CustodyMessage::Repair),
         }
     }
 

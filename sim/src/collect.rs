@@ -384,8 +384,7 @@ impl World {
         else {
             return;
         };
-        let is_earlier = |peer: &NodeId| self.index_of(peer).is_some_and(|place| self.earlier.contains(&place));
-        let peers = running.linked.iter().filter(|peer| view.counts(tenant.tenant(), peer) && !is_earlier(peer));
+        let peers = running.linked.iter().filter(|peer| view.counts(tenant.tenant(), peer));
         let peers: Vec<NodeId> = peers.copied().collect();
         let frame = CustodyMessage::ReceiptSeen(shown.envelope.clone()).to_frame();
         peers.iter().for_each(|peer| self.send(node, peer, Channel::Custody, frame.clone()));

@@ -174,11 +174,8 @@ impl World {
             | CustodyMessage::TipsAsk(..)
             | CustodyMessage::Tips(..)
             | CustodyMessage::SecretsAsk(..)
+            | CustodyMessage::Repair(_)
             | CustodyMessage::Secrets(..) => self.pass_input(node, Input::Custody { from, message }),
-            CustodyMessage::Repair(_) => {
-                self.monitor.coverage.count("steps of repairs");
-                self.pass_input(node, Input::Custody { from, message });
-            }
             CustodyMessage::ReceiptSeen(envelope) => {
                 let Ok(shown) = VerifiedReceipt::read(&envelope) else { return };
                 let Some(running) = &mut self.nodes[node].running else { return };

@@ -1,11 +1,13 @@
 //! The fixture for scenarios: a mesh with its nodes, and a tenant with two admins, a root, a policy and a launcher.
 
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{
     Body, CommitteeSpec, CustodyClass, MeshGenesis, NewNamespace, NewPolicy, Revocation, Role, RoleGrant, RootSpec,
     Scope, Subject, TenantGenesis,
 };
 use keymesh_wire::ids::{DocumentId, KeyId, KeyringId, MeshId, NamespaceId, RootId, StatementId, TenantId};
+use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::Millis;
 use rand_core::Rng;
 
@@ -109,7 +111,7 @@ impl Fixture {
     /// Panics if that fails.
     pub fn at_level_3(seed: u64, plan: Plan, threshold: u8, faults: u8) -> Self {
         let mut world = World::new(seed, plan);
-        world.blocks_after = Some(Millis(0));
+        world.rises = Rises::Alone;
         let mut fixture = Self::found(world).rooted(threshold, faults);
         fixture.await_level_3();
         fixture
@@ -127,6 +129,19 @@ impl Fixture {
         };
         assert!(self.world.run_until(60_000, is_settled), "the tenant is not at level 3 everywhere");
         assert!(self.converge());
+    }
+
+    /// Lets the admins adopt the newest level, and waits until all nodes apply it.
+    ///
+    /// # Panics
+    /// Panics if that takes longer than a minute.
+    pub fn raise(&mut self) {
+        self.admins_submit(0, &Body::AdoptLevel(LEVEL));
+        let tenant = self.tenant;
+        let is_raised = |world: &World| {
+            (0..world.size()).all(|node| world.tenant(node, tenant).is_some_and(|state| state.level == Some(LEVEL)))
+        };
+        assert!(self.world.run_until(60_000, is_raised), "the tenant keeps its level");
     }
 
     fn rooted(mut self, threshold: u8, faults: u8) -> Self {

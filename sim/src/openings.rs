@@ -50,10 +50,7 @@ impl World {
         rand_core::Rng::fill_bytes(&mut self.nodes[node].rng, &mut id);
         let id = RequestId::from_bytes(id);
         let linked: BTreeSet<NodeId> = self.nodes[node].running.iter().flat_map(|it| &it.linked).copied().collect();
-        let is_earlier =
-            |custodian: &NodeId| self.index_of(custodian).is_some_and(|place| self.earlier.contains(&place));
-        let can_count =
-            |custodian: &NodeId| *custodian == view.me || linked.contains(custodian) && !is_earlier(custodian);
+        let can_count = |custodian: &NodeId| *custodian == view.me || linked.contains(custodian);
         match OpeningCollector::start(&view, &asked, &approvals, id, can_count) {
             Ok(collector) => {
                 let (handle, message) = (self.handle(), collector.message());

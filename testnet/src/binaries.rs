@@ -21,7 +21,6 @@ pub struct Binaries {
     pub keymesh: PathBuf,
     pub agent: PathBuf,
     pub metadata: PathBuf,
-    /// `keymesh-gateway`. The first releases do not have it, so it may be missing.
     pub gateway: PathBuf,
     /// True if this process built the programs. Otherwise it compiles nothing else either, such as packages.
     pub are_built_here: bool,

@@ -7,7 +7,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use keymesh_agent::atomic_file::AtomicFile;
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::printable::shell_word;
 use serde_json::Value;
 
@@ -28,16 +28,17 @@ const HOURLY: &str = "1000000";
 
 /// A client's registration.
 #[derive(Debug, Clone, Copy)]
-struct Registration {
+pub(crate) struct Registration {
     keyring: &'static str,
-    name: &'static str,
+    pub(crate) name: &'static str,
     protocol: &'static str,
 }
 
 const STORAGE: Registration = Registration { keyring: "payments/storage", name: "storage", protocol: "kmip" };
 const BACKUPS: Registration = Registration { keyring: "payments/backups", name: "backups", protocol: "kmip" };
 const SHOP: Registration = Registration { keyring: "payments/shop", name: "shop", protocol: "vault" };
-const CLUSTER: Registration = Registration { keyring: "payments/kube", name: CLUSTER_CLIENT, protocol: "kms-v2" };
+pub(crate) const CLUSTER: Registration =
+    Registration { keyring: "payments/kube", name: CLUSTER_CLIENT, protocol: "kms-v2" };
 const DISKS: Registration = Registration { keyring: "payments/boot", name: "disks", protocol: "tang" };
 const ORDERS: Registration = Registration { keyring: "payments/aws", name: "orders", protocol: "xks" };
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 
-use keymesh_agent::error::ClientError;
+use keymesh_client::error::ClientError;
 
 use crate::metadata::SignerError;
 

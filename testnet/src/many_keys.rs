@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::system::{random_bytes, randomness, wall};
+use keymesh_client::keyfile::{self, KeyKind};
+use keymesh_client::system::{random_bytes, randomness, wall};
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, CustodyClass, NewKey, NewKeyring, WrappedVersion, key_id, keyring_id};
 use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, Nonce, StatementId, TenantId, VersionId};

@@ -126,8 +126,7 @@ impl Output {
             return Some(format!("the exit status was {:?} and is {:?}", self.status, today.status));
         }
         let lost = self.selectors.difference(&today.selectors).next();
-        // The oldest recordings have no selectors.
-        let added = today.selectors.difference(&self.selectors).filter(|_| !self.selectors.is_empty());
+        let added = today.selectors.difference(&self.selectors);
         let with_new_kinds = Vec::from_iter(added.filter_map(|added| Some(added.split_once("[]/kind=")?.0)));
         missing(&self.json, &today.json, "", &with_new_kinds)
             .or(lost.map(|lost| format!("{lost} is not among {:?}", today.selectors)))

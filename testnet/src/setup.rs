@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::api::DocumentStatements;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, RootId, TenantId};

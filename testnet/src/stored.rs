@@ -112,6 +112,11 @@ impl StoredMesh {
         })
     }
 
+    /// Kills a node, counted from 0.
+    pub fn lose_node(&mut self, node: usize) {
+        self.nodes[node].kill();
+    }
+
     /// Kills all nodes.
     pub fn lose_nodes(&mut self) {
         self.nodes.iter_mut().for_each(Process::kill);

@@ -12,8 +12,8 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use keymesh_agent::client::{Client, Trust};
-use keymesh_agent::error::ClientError;
+use keymesh_client::client::{Client, Trust};
+use keymesh_client::error::ClientError;
 use keymesh_wire::api::{DocumentStatus, NodeInfo, Status};
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId};
 use keymesh_wire::membership::Members;

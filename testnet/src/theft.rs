@@ -10,9 +10,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-use keymesh_agent::system;
+use keymesh_client::system;
 use keymesh_custody::{BoundPartial, Partial, Ristretto, combine, open_partial};
 use keymesh_mesh::custody::partial::{generation_purpose, verified_capsule};
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::replica::{Replica, ReplicaConfig, TenantCreators};
 use keymesh_mesh::view::TenantView;
 use keymesh_server::config::Config;
@@ -20,7 +21,7 @@ use keymesh_server::runtime::open;
 use keymesh_wire::body::CustodyClass;
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, RootId, TenantId};
 use keymesh_wire::label::CapsulePurpose;
-use keymesh_wire::time::{BootTime, Now, WallTime};
+use keymesh_wire::time::{BootTime, Now};
 
 use crate::error::TestnetError;
 use crate::testnet::Testnet;
@@ -165,8 +166,7 @@ pub(crate) fn restored(folder: &Path) -> Result<Replica, String> {
         mesh: opened.config.mesh,
         clock_tolerance,
         refresh_after: None,
-        blocks_after: None,
-        level_since: WallTime(0),
+        rises: Rises::Never,
         tenant_keys: None,
         tenant_creators: TenantCreators::Anyone,
     };

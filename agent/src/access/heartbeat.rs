@@ -2,8 +2,7 @@
 //!
 //! Access ends when the mesh refuses it ([`super::round`] defines when a refusal counts), or when it could not be
 //! renewed for longer than policies allow. Times are those of the boot clock, which cannot be set and continues while
-//! the machine is suspended. Until nodes have sent the policies' terms, access does not end on its own, because a mesh
-//! of earlier versions sends none.
+//! the machine is suspended. Until nodes have sent the policies' terms, access does not end on its own.
 //!
 //! This module is pure: time, randomness and findings are arguments.
 
@@ -14,8 +13,6 @@ use keymesh_wire::right::{AccessTerms, MIN_GRACE, WhenRevoked};
 use keymesh_wire::time::{BootTime, Millis};
 
 use super::round::Finding;
-#[doc(hidden)]
-pub use crate::released::access_heartbeat::*;
 
 /// Interval between renewals, plus or minus a quarter.
 pub const INTERVAL: Millis = Millis::seconds(60);
@@ -81,7 +78,6 @@ impl KeyAccess {
                 self.demand = demand.or(self.demand);
             }
             // The nodes cannot renew access, but the machine is not offline.
-            Finding::Unasked => self.confirmed = now,
             Finding::Open => {}
         }
     }

@@ -30,7 +30,6 @@ fn a_refusal_ends_access_and_a_confirmation_restores_it() {
     assert_eq!(after(&mut tracker, 70, Finding::Refused(None)), Some(End::Refused));
     assert_eq!(tracker.rights()[&KEY].action(), WhenRevoked::Close, "the last known terms must apply");
     assert_eq!(after(&mut tracker, 130, Finding::Open), Some(End::Refused), "silence must not restore access");
-    assert_eq!(after(&mut tracker, 190, Finding::Unasked), Some(End::Refused));
     assert_eq!(tracker.rights()[&KEY].refused, Some(BootTime(70_000)));
     assert_eq!(after(&mut tracker, 250, Finding::Holds(None)), None);
     assert_eq!(tracker.rights()[&KEY].demand, Some(close), "a single node must not change the terms");
@@ -51,7 +50,6 @@ fn a_refusal_carries_the_terms_for_agents_that_never_received_them() {
 #[test]
 fn access_does_not_expire_without_a_policy() {
     let mut tracker = beating();
-    assert_eq!(after(&mut tracker, 10, Finding::Unasked), None);
     assert_eq!(after(&mut tracker, 1_000_000_000, Finding::Open), None);
     assert_eq!(tracker.rights()[&KEY].action(), WhenRevoked::Nothing);
 }
@@ -119,7 +117,6 @@ fn ten_thousand_machines_that_boot_together_spread_their_renewals() {
 fn any_finding() -> impl Strategy<Value = Finding> {
     prop_oneof![
         Just(Finding::Open),
-        Just(Finding::Unasked),
         Just(Finding::Holds(None)),
         (300..5000_u64).prop_map(|grace| Finding::Holds(Some(demand(WhenRevoked::Close, grace)))),
     ]

@@ -15,8 +15,6 @@ use super::loaded::Loaded;
 use super::machine::{Machine, Step, Volume, steps};
 use super::round::{Finding, Peer, Reply, Round};
 use super::status::{Contact, Enforcement, Event, Right, Status, VolumeStatus, advice, format_duration};
-#[doc(hidden)]
-pub use crate::released::access_keeper::*;
 
 /// Time after which the machine is switched off immediately, if an orderly shutdown has not finished.
 const POWER_OFF_DELAY: Millis = Millis::seconds(120);
@@ -58,8 +56,6 @@ pub struct AccessEnforcer<M, N> {
     rights: BTreeMap<(MeshId, TenantId), AccessTracker>,
     enforcements: BTreeMap<String, Enforcement>,
     contact: Option<Contact>,
-    /// True if the last nodes that responded run an earlier version.
-    is_earlier: bool,
     /// Number of renewals, so that each starts with a different node.
     rounds: usize,
     /// The last message about each volume and key, and the last state of the mesh under an empty name.
@@ -76,7 +72,6 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
             rights: BTreeMap::new(),
             enforcements: BTreeMap::new(),
             contact: None,
-            is_earlier: false,
             // Different machines start with different nodes, too.
             rounds: (luck * 1024.0) as usize,
             reported: BTreeMap::new(),
@@ -151,7 +146,7 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
         let Some(tracker) = self.rights.get_mut(&of) else { return };
         let rights: Vec<(KeyId, KeyAccess)> = tracker.rights().iter().map(|(key, right)| (*key, *right)).collect();
         let (mut findings, mut waits) = (Vec::new(), Vec::new());
-        let (mut is_reached, mut is_earlier, mut is_disputed) = (false, false, false);
+        let (mut is_reached, mut is_disputed) = (false, false);
         let mut troubles = Vec::new();
         for rights in rights.chunks(limits::RENEWAL_KEYS) {
             let keys: Vec<KeyId> = rights.iter().map(|(key, _)| *key).collect();
@@ -159,13 +154,12 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
             let mut round = Round::new(peers.clone(), first, rights.iter().map(|(_, right)| right.demand).collect());
             while let Some(peer) = round.next() {
                 let answer = self.mesh.ask(of, peer, &keys);
-                is_reached |= matches!(answer.reply, Reply::Rights(..) | Reply::Earlier);
+                is_reached |= matches!(answer.reply, Reply::Rights(..));
                 waits.extend(answer.wait);
                 troubles.extend(answer.trouble.map(|trouble| format!("\n  {trouble}")));
                 round.record_reply(peer, answer.reply);
             }
             let found = round.findings();
-            is_earlier |= found.contains(&Finding::Unasked);
             is_disputed |= round.is_disputed();
             findings.extend(keys.into_iter().zip(found));
         }
@@ -175,19 +169,17 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
         tracker.conclude(now.boot, findings, waits.into_iter().min(), luck);
         if is_reached {
             self.contact = Some(Contact { boot: now.boot.0, wall: now.wall });
-            self.is_earlier = is_earlier;
         }
-        let text = match (is_reached, is_earlier, is_disputed) {
-            (false, ..) => {
+        let text = match (is_reached, is_disputed) {
+            (false, _) => {
                 format!("cannot renew this machine's access to its keys; retrying{}", troubles.concat())
             }
-            (_, true, _) => "the nodes run an earlier version, which cannot renew access; volumes stay open".to_owned(),
-            (_, _, true) => "nodes disagree about this machine's access; compare them with `keymesh status`".to_owned(),
+            (_, true) => "nodes disagree about this machine's access; compare them with `keymesh status`".to_owned(),
             _ if is_refused => "the mesh refuses this machine access to a key that it uses".to_owned(),
             _ => "the mesh confirms this machine's access to its keys".to_owned(),
         };
         // Log a lasting state once, even though ports and times in the text may change.
-        let kind = format!("{is_reached} {is_earlier} {is_disputed} {is_refused}");
+        let kind = format!("{is_reached} {is_disputed} {is_refused}");
         if self.reported.insert(String::new(), kind.clone()) != Some(kind) {
             log(&text);
         }
@@ -326,7 +318,6 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
             version: 1,
             boot: String::new(),
             contact: self.contact.clone(),
-            is_earlier: self.is_earlier,
             volumes: volumes.collect(),
             keys: keys.to_vec(),
             rights: rights.collect(),

@@ -90,7 +90,6 @@ struct FakeMesh {
 #[derive(Debug, Clone, Copy)]
 enum Answer {
     Right(AccessStatus),
-    Earlier,
     Silence,
 }
 
@@ -104,7 +103,6 @@ impl Mesh for FakeMesh {
         let voter = Voter { node: NodeId::from_bytes([u8::try_from(peer).expect("two"); 32]), zone };
         let reply = match self.says.get() {
             Answer::Right(right) => Reply::Rights(voter, vec![right; keys.len()]),
-            Answer::Earlier => Reply::Earlier,
             Answer::Silence => Reply::Silent,
         };
         RenewalReply { reply, wait: None, trouble: None }
@@ -249,15 +247,6 @@ fn a_machine_that_does_not_shut_down_is_switched_off_immediately() {
     let done = bench.done();
     assert_eq!(done[0], "off");
     assert_eq!(done.last().map(String::as_str), Some("off at once"), "{done:?}");
-}
-
-#[test]
-fn nodes_of_an_earlier_version_are_reported_once_and_close_nothing() {
-    let mut bench = Bench::new(&["data"], Answer::Earlier);
-    let status = bench.pass(100_000);
-    assert!(bench.done().is_empty() && status.is_earlier && status.contact.is_some());
-    assert_eq!(bench.log.borrow().len(), 1);
-    assert_snapshot!("access-with-earlier-nodes", bench.log.borrow()[0]);
 }
 
 fn loaded(name: &str) -> Loaded {

@@ -13,9 +13,6 @@ use keymesh_wire::ids::{KeyId, MeshId, TenantId};
 use keymesh_wire::time::Millis;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::access_loaded::*;
-
 /// The directory of the files.
 pub const FOLDER: &str = "/run/keymesh/keys";
 

@@ -16,14 +16,12 @@ use keymesh_client::error::ClientError;
 use keymesh_client::names::Candidate;
 use keymesh_wire::api::{Renew, Renewed};
 use keymesh_wire::error::Code;
-use keymesh_wire::ids::{KeyId, MeshId, NodeId, TenantId};
+use keymesh_wire::ids::{KeyId, NodeId, TenantId};
 use keymesh_wire::membership::Members;
 use keymesh_wire::sign::Identity;
 
 use super::keeper::RenewalReply;
 use super::round::{Peer, Reply, Voter};
-#[doc(hidden)]
-pub use crate::released::access_nodes::*;
 
 /// Timeout for connecting, and for a response. It grows while no node responds, because all of them may be slow.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,11 +60,6 @@ pub struct KnownNode {
 }
 
 impl Nodes {
-    /// Creates an empty list of nodes that only the founders' signatures identify.
-    pub fn new(mesh: MeshId) -> Self {
-        Self::with_trust(Trust::Mesh(mesh))
-    }
-
     /// Creates an empty list of nodes that are identified by this rule.
     pub fn with_trust(trust: Trust) -> Self {
         Self {
@@ -163,8 +156,6 @@ impl Nodes {
                 Err(error) => {
                     let reply = match error.code() {
                         Some(Code::NotServedHere) => Reply::NotServed,
-                        // An earlier version does not have this route.
-                        Some(Code::NotFound) => Reply::Earlier,
                         _ => Reply::Silent,
                     };
                     let is_told = reply != Reply::Silent;
@@ -229,10 +220,13 @@ mod tests {
         let late = Duration::from_millis(200);
         let slow = FakeNode::start(&identity(1), move |talk, call, body| {
             thread::sleep(late);
-            talk.honest(call, body, &statements)
+            match call {
+                "POST /v1/renew" => fake::Reply::error(Code::NotServedHere),
+                _ => talk.honest(call, body, &statements),
+            }
         });
         let configured = [Candidate { address: slow.address, zone: None }];
-        let mut nodes = Nodes { timeout: late / 2, ..Nodes::new(mesh) };
+        let mut nodes = Nodes { timeout: late / 2, ..Nodes::with_trust(Trust::Mesh(mesh)) };
         let mut renew = || {
             let known = nodes.known(&configured);
             nodes.ask(&known[0], &identity(5), tenant(), &[KeyId::from_bytes([3; 32])]).reply
@@ -248,7 +242,7 @@ mod tests {
         std::fs::write(folder.path().join("agent.nodes"), cached).expect("written");
         let cache = AddressCache::beside(&folder.path().join("agent.key"), mesh);
         let gone = [Candidate { address: fake::closed_address(), zone: None }];
-        let known = Nodes { timeout: MAX_TIMEOUT, ..Nodes::new(mesh) }.known_with(&gone, &cache);
+        let known = Nodes { timeout: MAX_TIMEOUT, ..Nodes::with_trust(Trust::Mesh(mesh)) }.known_with(&gone, &cache);
         assert!(known.iter().any(|known| known.doors.contains(&node.address)), "{known:?}");
         assert_eq!(cache.reserve().len(), 2);
     }
@@ -265,9 +259,9 @@ mod tests {
             }
             _ => talk.honest(call, body, &shown),
         });
-        let earlier = FakeNode::honest(&identity(2), &statements);
-        let configured = [&current, &earlier].map(|node| Candidate { address: node.address, zone: None });
-        let mut nodes = Nodes::new(mesh);
+        let useless = FakeNode::honest(&identity(2), &statements);
+        let configured = [&current, &useless].map(|node| Candidate { address: node.address, zone: None });
+        let mut nodes = Nodes::with_trust(Trust::Mesh(mesh));
         let known = nodes.known(&configured);
         let zones: Vec<_> = known.iter().map(|known| known.peer.zone.as_deref()).collect();
         assert_eq!(zones.len(), 2, "{known:?}");
@@ -279,7 +273,7 @@ mod tests {
                     let voter = Voter { node: current.node, zone: Some("aws/a".to_owned()) };
                     assert_eq!(heard.reply, Reply::Rights(voter, vec![AccessStatus::Holds(AccessTerms::default())]));
                 }
-                _ => assert_eq!(heard.reply, Reply::Earlier, "{:?}", heard.trouble),
+                _ => assert_eq!(heard.reply, Reply::Silent, "{:?}", heard.trouble),
             }
         }
     }

@@ -15,9 +15,6 @@
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
 
-#[doc(hidden)]
-pub use crate::released::access_round::*;
-
 /// Maximum number of nodes queried in one round.
 pub const MAX_ASKED: usize = 6;
 
@@ -43,8 +40,6 @@ pub enum Reply {
     Rights(Voter, Vec<AccessStatus>),
     /// The node does not serve the tenant, so it cannot answer.
     NotServed,
-    /// The node runs an earlier version, which does not know this query.
-    Earlier,
     /// There was no usable answer.
     Silent,
 }
@@ -56,8 +51,6 @@ pub enum Finding {
     Holds(Option<AccessTerms>),
     /// The mesh refuses access. The terms are included if the nodes agree on them.
     Refused(Option<AccessTerms>),
-    /// Only nodes of earlier versions responded: the mesh was reached but cannot answer.
-    Unasked,
     /// Access was not renewed.
     Open,
 }
@@ -119,14 +112,14 @@ impl Round {
     fn voters(&self) -> impl Iterator<Item = &Voter> {
         self.replies.iter().filter_map(|(_, reply)| match reply {
             Reply::Rights(voter, _) => Some(voter),
-            Reply::NotServed | Reply::Earlier | Reply::Silent => None,
+            Reply::NotServed | Reply::Silent => None,
         })
     }
 
     fn votes(&self, key: usize) -> impl Iterator<Item = (&Voter, AccessStatus)> {
         self.replies.iter().filter_map(move |(_, reply)| match reply {
             Reply::Rights(voter, rights) => Some((voter, rights[key])),
-            Reply::NotServed | Reply::Earlier | Reply::Silent => None,
+            Reply::NotServed | Reply::Silent => None,
         })
     }
 
@@ -178,9 +171,7 @@ impl Round {
             AccessStatus::Ended(_) => None,
         });
         let permits: Vec<AccessTerms> = permits.collect();
-        let is_earlier = self.replies.iter().any(|(_, reply)| *reply == Reply::Earlier);
         match &*permits {
-            [] if votes.is_empty() && is_earlier => Finding::Unasked,
             [] => Finding::Open,
             [_] => Finding::Holds(self.known[key]),
             several => Finding::Holds(self.known[key].or_else(|| mildest(several.iter().copied()))),

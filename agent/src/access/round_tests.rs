@@ -62,7 +62,7 @@ fn one_refusal_counts_only_where_no_other_node_is_known() {
     let two = [peer("a"), peer("b")];
     let one_answers = |other: Reply| move |at: usize| if at == 0 { said(&[peer("a")], 0, None) } else { other.clone() };
     assert_eq!(run(&two, 0, known, one_answers(Reply::Silent)).0, Finding::Open);
-    assert_eq!(run(&two, 0, known, one_answers(Reply::Earlier)).0, Finding::Open);
+    assert_eq!(run(&two, 0, known, one_answers(Reply::Silent)).0, Finding::Open);
     assert_eq!(
         run(&two, 0, known, one_answers(Reply::NotServed)).0,
         Finding::Refused(None),
@@ -107,9 +107,8 @@ fn terms_of_a_refusal_count_after_two_nodes_confirm_them() {
 }
 
 #[test]
-fn handles_nodes_of_earlier_versions_and_mismatched_answers() {
+fn silence_and_mismatched_answers_renew_nothing() {
     let peers = [peer("a"), peer("b")];
-    assert_eq!(run(&peers, 0, None, |_| Reply::Earlier), (Finding::Unasked, 2));
     assert_eq!(run(&peers, 0, None, |_| Reply::Silent), (Finding::Open, 2));
     let voter = Voter { node: NodeId::from_bytes([1; 32]), zone: None };
     assert_eq!(run(&peers, 0, None, |_| Reply::Rights(voter.clone(), vec![])), (Finding::Open, 2));
@@ -152,7 +151,7 @@ proptest! {
             Finding::Holds(Some(demand)) if is_known => prop_assert_eq!(demand, truth),
             Finding::Holds(Some(demand)) => prop_assert_eq!(demand.and(truth), truth),
             Finding::Open => prop_assert!(!is_heard),
-            Finding::Refused(_) | Finding::Unasked => prop_assert!(false, "{found:?}"),
+            Finding::Refused(_) => prop_assert!(false, "{found:?}"),
         }
     }
 

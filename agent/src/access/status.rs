@@ -16,8 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use super::heartbeat::KeyAccess;
 use super::loaded::{Loaded, make_open_folder};
-#[doc(hidden)]
-pub use crate::released::access_status::*;
 
 /// The path of the state.
 pub const PATH: &str = "/run/keymesh/right.json";
@@ -33,9 +31,6 @@ pub struct Status {
     pub boot: String,
     /// The last contact with the mesh.
     pub contact: Option<Contact>,
-    /// True if the nodes run an earlier version, which cannot renew access.
-    #[serde(default)]
-    pub is_earlier: bool,
     /// The open volumes.
     pub volumes: Vec<VolumeStatus>,
     /// The keys that services have in the kernel's keyring.
@@ -184,8 +179,6 @@ impl Status {
             None => "no node has been reached yet".to_owned(),
             Some(contact) => format!("last contact {} ago", format_duration(now.boot.since(BootTime(contact.boot)))),
         };
-        let earlier =
-            if self.is_earlier { "; the nodes run an earlier version, which cannot renew access" } else { "" };
         let volumes = self.volumes.iter().map(|volume| {
             let what = match &volume.act {
                 Some(act) => format!("{}: {}", act.why, act.result),
@@ -201,11 +194,7 @@ impl Status {
                 format_duration(key.limit)
             )
         });
-        [format!("this machine's access to its keys: {contact}{earlier}")]
-            .into_iter()
-            .chain(volumes)
-            .chain(keys)
-            .collect()
+        [format!("this machine's access to its keys: {contact}")].into_iter().chain(volumes).chain(keys).collect()
     }
 }
 
@@ -236,7 +225,6 @@ mod tests {
             version: VERSION,
             boot: String::new(),
             contact: Some(Contact { boot: 1000, wall: WallTime(5) }),
-            is_earlier: false,
             volumes: Vec::new(),
             keys: Vec::new(),
             rights: vec![right],

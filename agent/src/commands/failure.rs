@@ -234,7 +234,10 @@ mod tests {
         let address = "127.0.0.1:1".parse().expect("an address");
         let closed = ClientError::Closed { address };
         let waits = |message: String| {
+            let is_approval = message.starts_with(AWAITS_APPROVAL);
             let source = WireError::new(Code::Unavailable, message);
+            let source =
+                if is_approval { source.with_reason(keymesh_wire::reason::Reason::AwaitsApproval) } else { source };
             let failures = vec![ClientError::Wire { address, source }, ClientError::Closed { address }];
             Failure::from(NodePoolError::Exhausted { waited: Duration::from_secs(3), rounds: 1, failures })
         };
@@ -243,8 +246,6 @@ mod tests {
         assert!(failure.text.ends_with(&closed.to_string()), "{}", failure.text);
         assert_eq!((failure.status, failure.code), (Status::Other, Some(Code::Unavailable)));
         assert_eq!(failure.json()["reason_code"], "awaits-approval");
-        // Nodes of earlier releases send no numbers.
-        assert!(waits(format!("{AWAITS_APPROVAL}; ask again")).text.starts_with(AWAITS_APPROVAL));
         let busy = waits("the node is busy".to_owned()).text;
         assert!(!busy.starts_with(AWAITS_APPROVAL) && busy.contains("the node is busy"), "{busy}");
     }

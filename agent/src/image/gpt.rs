@@ -4,20 +4,25 @@
 //! boot loaders and `/etc/fstab` still find them. The format is defined in the UEFI specification, section 5.3. Other
 //! kinds of tables are not supported.
 //!
-//! `sfdisk` cannot replace this, because it assumes sectors of 512 bytes in plain files, and continues with the
-//! second copy of a damaged table.
+//! `sfdisk` and `gptman::GPT` continue with the second copy of a damaged table, so this module reads the first one only.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
+
+use gptman::{GPTHeader, GPTPartitionEntry};
 
 /// Possible sector sizes of disks.
 const SECTORS: [u64; 2] = [512, 4096];
 
 const MAGIC: &[u8] = b"EFI PART";
 
-/// Maximum length of the list of partitions. Usual tables have 128 entries of 128 bytes.
-const MAX_BYTES: u64 = 1 << 20;
+/// The sizes of the header and of a partition's entry, in bytes.
+const HEADER_BYTES: usize = 92;
+const ENTRY_BYTES: usize = 128;
+
+/// Maximum number of entries. Usual tables have 128.
+const MAX_ENTRIES: u32 = 8192;
 
 /// Partitions start at multiples of this many bytes.
 const ALIGNMENT: u64 = 1 << 20;
@@ -39,7 +44,16 @@ pub enum GptError {
     Io(#[from] io::Error),
     /// A checksum or length is invalid.
     #[error("its partition table is damaged: {0}; run `sgdisk --verify` for details")]
-    Damaged(&'static str),
+    Damaged(String),
+}
+
+impl From<gptman::Error> for GptError {
+    fn from(error: gptman::Error) -> Self {
+        match error {
+            gptman::Error::Io(error) => Self::Io(error),
+            other => Self::Damaged(other.to_string()),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,10 +72,8 @@ pub struct Partition {
 #[derive(Debug, Clone)]
 pub struct Table {
     sector: u64,
-    /// The header, without the unused rest of its sector.
-    header: Vec<u8>,
-    entries: Vec<u8>,
-    entry_size: usize,
+    header: GPTHeader,
+    entries: Vec<GPTPartitionEntry>,
 }
 
 impl Table {
@@ -71,62 +83,52 @@ impl Table {
     /// [`GptError`].
     pub fn read(disk: &File) -> Result<Option<Self>, GptError> {
         for sector in SECTORS {
-            let mut header = vec![0; 92];
-            match disk.read_exact_at(&mut header, sector) {
+            let mut start = [0; MAGIC.len()];
+            match disk.read_exact_at(&mut start, sector) {
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
                 read => read?,
             }
-            if header.starts_with(MAGIC) {
-                return Self::parse(disk, sector, header).map(Some);
+            if start == MAGIC {
+                return Self::parse(disk, sector).map(Some);
             }
         }
         Ok(None)
     }
 
-    fn parse(disk: &File, sector: u64, mut header: Vec<u8>) -> Result<Self, GptError> {
-        let size = u64::from(number32(&header, 12));
-        if !(92..=sector).contains(&size) {
-            return Err(GptError::Damaged("invalid header length"));
+    fn parse(mut disk: &File, sector: u64) -> Result<Self, GptError> {
+        disk.seek(SeekFrom::Start(sector))?;
+        let header = GPTHeader::read_from(&mut disk)?;
+        // The library panics for other sizes, and allocates any number of entries.
+        let is_usual = header.size_of_partition_entry as usize == ENTRY_BYTES
+            && header.number_of_partition_entries <= MAX_ENTRIES
+            && header.primary_lba == 1
+            && header.partition_entry_lba.saturating_mul(sector) <= ALIGNMENT * 16;
+        if !is_usual {
+            return Err(GptError::Damaged("invalid place or length of the partition list".to_owned()));
         }
-        header.resize(size as usize, 0);
-        disk.read_exact_at(&mut header, sector)?;
-        let stored = number32(&header, 16);
-        if stored != header_checksum(&header) {
-            return Err(GptError::Damaged("invalid header checksum"));
-        }
-        let (count, entry_size) = (u64::from(number32(&header, 80)), u64::from(number32(&header, 84)));
-        let length = count.checked_mul(entry_size).filter(|length| *length <= MAX_BYTES && entry_size >= 128);
-        let length = length.ok_or(GptError::Damaged("invalid length of the partition list"))?;
-        let mut entries = vec![0; length as usize];
-        disk.read_exact_at(&mut entries, number64(&header, 72).saturating_mul(sector))?;
-        if number32(&header, 88) != crc32(&entries) {
-            return Err(GptError::Damaged("invalid checksum of the partition list"));
-        }
-        Ok(Self { sector, header, entries, entry_size: entry_size as usize })
+        Ok(Self { sector, entries: header.read_partitions(&mut disk, sector)?, header })
     }
 
     /// Returns the partitions, by number.
     pub fn partitions(&self) -> Vec<Partition> {
-        let entries = (1..).zip(self.entries.chunks_exact(self.entry_size));
-        let used = entries.filter(|(_, entry)| entry[..16] != [0; 16]);
-        let parse = |(number, entry): (u32, &[u8])| {
-            let (first, last) = (number64(entry, 32), number64(entry, 40));
-            let sectors = last.saturating_add(1).saturating_sub(first);
-            Partition {
-                number,
-                start: first.saturating_mul(self.sector),
-                length: sectors.saturating_mul(self.sector),
-                is_linux: LINUX.iter().any(|kind| entry[..16] == *kind),
-            }
-        };
-        used.map(parse).collect()
+        let used = (1..).zip(&self.entries).filter(|(_, entry)| entry.is_used());
+        used.map(|(number, entry)| Partition {
+            number,
+            start: entry.starting_lba.saturating_mul(self.sector),
+            length: entry.ending_lba.saturating_add(1).saturating_sub(entry.starting_lba).saturating_mul(self.sector),
+            is_linux: LINUX.contains(&entry.partition_type_guid),
+        })
+        .collect()
     }
 
     /// Returns the table as firmware measures it: the header, the number of partitions, and their entries.
     pub(super) fn measured(&self) -> Vec<u8> {
-        let used: Vec<&[u8]> =
-            self.entries.chunks_exact(self.entry_size).filter(|entry| entry[..16] != [0; 16]).collect();
-        [&self.header[..92], &(used.len() as u64).to_le_bytes(), &used.concat()].concat()
+        let mut disk = io::Cursor::new(Vec::new());
+        self.header.clone().write_into(&mut disk, self.sector, &self.entries).expect("memory accepts all bytes");
+        let from = |sector: u64| disk.get_ref().get((sector * self.sector) as usize..).unwrap_or_default();
+        let entries = from(self.header.partition_entry_lba).chunks(ENTRY_BYTES).zip(&self.entries);
+        let used: Vec<&[u8]> = entries.filter(|(_, entry)| entry.is_used()).map(|(bytes, _)| bytes).collect();
+        [&from(1)[..HEADER_BYTES], &(used.len() as u64).to_le_bytes(), &used.concat()].concat()
     }
 
     /// Sets the length of partition `number`. The partition keeps its start if it is the last one, and moves behind all
@@ -137,10 +139,9 @@ impl Table {
         let end = all.iter().map(|partition| partition.start + partition.length).max()?;
         let is_last = partition.start + partition.length == end;
         let start = if is_last { partition.start } else { end.next_multiple_of(ALIGNMENT) };
-        let entry = &mut self.entries[(number as usize - 1) * self.entry_size..][..self.entry_size];
+        let entry = &mut self.entries[number as usize - 1];
         let (first, sectors) = (start / self.sector, length.div_ceil(self.sector));
-        entry[32..40].copy_from_slice(&first.to_le_bytes());
-        entry[40..48].copy_from_slice(&(first + sectors - 1).to_le_bytes());
+        (entry.starting_lba, entry.ending_lba) = (first, first + sectors - 1);
         let disk = ((first + sectors + self.list_sectors() + 1) * self.sector).next_multiple_of(ALIGNMENT);
         Some((start, disk))
     }
@@ -150,22 +151,23 @@ impl Table {
     ///
     /// # Errors
     /// I/O errors of writing.
-    pub fn write(&self, disk: &File, size: u64) -> io::Result<()> {
+    pub fn write(&self, mut disk: &File, size: u64) -> io::Result<()> {
         let (sectors, list) = (size / self.sector, self.list_sectors());
         let (front, back) = (1, sectors - 1);
-        let front_list = number64(&self.header, 72);
-        for (own, other, own_list) in [(back, front, back - list), (front, back, front_list)] {
-            let mut header = self.header.clone();
-            header[24..32].copy_from_slice(&own.to_le_bytes());
-            header[32..40].copy_from_slice(&other.to_le_bytes());
-            header[48..56].copy_from_slice(&(back - list - 1).to_le_bytes());
-            header[72..80].copy_from_slice(&own_list.to_le_bytes());
-            header[88..92].copy_from_slice(&crc32(&self.entries).to_le_bytes());
-            let checksum = header_checksum(&header);
-            header[16..20].copy_from_slice(&checksum.to_le_bytes());
-            header.resize(self.sector as usize, 0);
-            disk.write_all_at(&self.entries, own_list * self.sector)?;
-            disk.write_all_at(&header, own * self.sector)?;
+        for (own, other, own_list) in [(back, front, back - list), (front, back, self.header.partition_entry_lba)] {
+            let mut header = GPTHeader {
+                primary_lba: own,
+                backup_lba: other,
+                last_usable_lba: back - list - 1,
+                partition_entry_lba: own_list,
+                ..self.header.clone()
+            };
+            // The rest of the header's sector must be empty.
+            disk.write_all_at(&vec![0; self.sector as usize], own * self.sector)?;
+            header.write_into(&mut disk, self.sector, &self.entries).map_err(|error| match error {
+                gptman::Error::Io(error) => error,
+                other => io::Error::other(other),
+            })?;
         }
         // One partition of this type covers the disk, so that programs that do not know GPT leave it alone.
         const PROTECTIVE: u8 = 0xee;
@@ -179,35 +181,8 @@ impl Table {
     }
 
     fn list_sectors(&self) -> u64 {
-        (self.entries.len() as u64).div_ceil(self.sector)
+        ((self.entries.len() * ENTRY_BYTES) as u64).div_ceil(self.sector)
     }
-}
-
-/// Computes a header's checksum, in which its own field counts as zero.
-fn header_checksum(header: &[u8]) -> u32 {
-    let mut header = header.to_vec();
-    header[16..20].fill(0);
-    crc32(&header)
-}
-
-/// Computes CRC-32 as in Ethernet and zip. The input has only a few kilobytes, so a lookup table is not worth it.
-fn crc32(bytes: &[u8]) -> u32 {
-    let mut sum = u32::MAX;
-    for byte in bytes {
-        sum ^= u32::from(*byte);
-        for _ in 0..8 {
-            sum = (sum >> 1) ^ if sum & 1 == 0 { 0 } else { 0xedb8_8320 };
-        }
-    }
-    !sum
-}
-
-fn number32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-fn number64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
 #[cfg(test)]
@@ -217,19 +192,14 @@ pub(super) mod tests {
 
     /// Creates a table with partitions of this start, length and type (true for Linux).
     pub fn table(partitions: &[(u64, u64, bool)]) -> Table {
-        let mut header = vec![0; 92];
-        header[..8].copy_from_slice(MAGIC);
-        for (at, value) in [(8, 0x1_0000_u32), (12, 92), (40, 34), (72, 2), (80, 128), (84, 128)] {
-            header[at..at + 4].copy_from_slice(&value.to_le_bytes());
+        let header = GPTHeader::new_from(&mut io::Cursor::new(vec![0; 1 << 16]), 512, [0; 16]).expect("a header");
+        let mut entries = vec![GPTPartitionEntry::empty(); 128];
+        for (entry, (start, length, is_linux)) in entries.iter_mut().zip(partitions) {
+            entry.partition_type_guid = if *is_linux { LINUX[2] } else { [7; 16] };
+            entry.unique_partition_guid = [9; 16];
+            (entry.starting_lba, entry.ending_lba) = (start / 512, (start + length) / 512 - 1);
         }
-        let mut entries = vec![0; 128 * 128];
-        for (entry, (start, length, is_linux)) in entries.chunks_mut(128).zip(partitions) {
-            entry[..16].copy_from_slice(if *is_linux { &LINUX[2] } else { &[7; 16] });
-            entry[16..32].fill(9);
-            entry[32..40].copy_from_slice(&(start / 512).to_le_bytes());
-            entry[40..48].copy_from_slice(&((start + length) / 512 - 1).to_le_bytes());
-        }
-        Table { sector: 512, header, entries, entry_size: 128 }
+        Table { sector: 512, header, entries }
     }
 
     #[test]
@@ -247,6 +217,9 @@ pub(super) mod tests {
         written.write(&disk, size).expect("written");
         let read = Table::read(&disk).expect("read").expect("a table");
         assert_eq!(read.partitions(), written.partitions());
+        let mut stored = vec![0; 1024 + 2 * ENTRY_BYTES];
+        disk.read_exact_at(&mut stored, 0).expect("read");
+        assert_eq!(read.measured(), [&stored[512..][..HEADER_BYTES], &2_u64.to_le_bytes(), &stored[1024..]].concat());
         let found = || device::contents(&path).expect("read").expect("something");
         assert!(found().contains("gpt"));
         disk.write_all_at(&[0; 512], 512).expect("damaged");
@@ -254,6 +227,9 @@ pub(super) mod tests {
         read.write(&disk, size).expect("written");
         disk.write_all_at(b"x", 1024 + 300).expect("damaged");
         assert!(matches!(Table::read(&disk), Err(GptError::Damaged(_))));
+        read.write(&disk, size).expect("written");
+        disk.write_all_at(b"x", 512 + 60).expect("damaged");
+        assert!(matches!(Table::read(&disk), Err(GptError::Damaged(_))), "the second copy must not count");
     }
 
     #[test]

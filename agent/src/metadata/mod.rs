@@ -23,8 +23,6 @@ use keymesh_client::http::HttpError;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 
-#[doc(hidden)]
-pub use crate::released::metadata::*;
 pub use azure::{amd_certificate, tdx_quote, with_intermediates};
 use cloud::{Ask, Cloud};
 pub use cloud::{MetadataError, StsError};

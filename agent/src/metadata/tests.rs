@@ -38,9 +38,9 @@ pub(crate) fn service_if(zone: &'static str, failure: u16, is_up: fn() -> bool) 
         let (status, body) = if !is_up() {
             (failure, "")
         } else if text.starts_with("PUT /latest/api/token HTTP/1.1\r\n") {
-            assert!(text.contains("X-aws-ec2-metadata-token-ttl-seconds: 60\r\n"), "{text}");
+            assert!(text.contains("x-aws-ec2-metadata-token-ttl-seconds: 60\r\n"), "{text}");
             (200, "tok==")
-        } else if !text.contains("X-aws-ec2-metadata-token: tok==\r\n") {
+        } else if !text.contains("x-aws-ec2-metadata-token: tok==\r\n") {
             (401, "")
         } else if text.starts_with("GET /latest/dynamic/instance-identity/rsa2048 ") {
             (200, "MIAG\nAAAA")
@@ -59,7 +59,7 @@ pub(crate) fn service_if(zone: &'static str, failure: u16, is_up: fn() -> bool) 
 pub(crate) fn google() -> SocketAddr {
     serve(|text| {
         let Some(path) = text.strip_prefix("GET /computeMetadata/v1/instance/") else { return (404, String::new()) };
-        if !text.contains("Metadata-Flavor: Google\r\n") {
+        if !text.contains("metadata-flavor: Google\r\n") {
             return (403, String::new());
         }
         let path = path.split(' ').next().unwrap_or_default();
@@ -77,7 +77,7 @@ pub(crate) fn google() -> SocketAddr {
 fn azure() -> SocketAddr {
     serve(|text| {
         let Some(path) = text.strip_prefix("GET /metadata/") else { return (400, String::new()) };
-        assert!(text.contains("Metadata: true\r\n") && path.contains("api-version="), "{text}");
+        assert!(text.contains("metadata: true\r\n") && path.contains("api-version="), "{text}");
         let field = path.split('?').next().unwrap_or_default();
         let body = match field {
             "instance/compute/vmId" => "02AAB8A4-74ef-476e-8182-f6d2ba4166a6".to_owned(),

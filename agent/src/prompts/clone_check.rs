@@ -20,8 +20,6 @@ use keymesh_wire::ticket::TicketFile;
 
 use super::delay::Delay;
 use crate::metadata::Metadata;
-#[doc(hidden)]
-pub use crate::released::prompts_clone_check::*;
 
 /// Extension of the file that records the instance; its name is otherwise that of the key file.
 pub const ENDING: &str = "instance";

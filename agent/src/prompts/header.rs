@@ -3,8 +3,6 @@
 use std::path::Path;
 
 use crate::luks::header::{Header, HeaderError};
-#[doc(hidden)]
-pub use crate::released::prompts_header::*;
 use crate::volume::disk;
 use crate::volume::roles::Roles;
 use crate::volume::root::plan::{self, Plan, Sealed};

@@ -30,8 +30,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::passphrase::Passphrase;
-#[doc(hidden)]
-pub use crate::released::prompts::*;
 
 /// A prompt for the passphrase of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -26,8 +26,6 @@ use crate::luks::header::{Header, HeaderError, slots_of};
 use crate::luks::marks::Purpose;
 use crate::luks::{Credential, Cryptsetup, LuksError};
 use crate::passphrase::Passphrase;
-#[doc(hidden)]
-pub use crate::released::volume_key_slots::*;
 use crate::shell;
 
 /// Maximum space in a header for two more tokens and two more key slots, in bytes.

@@ -20,8 +20,6 @@ use super::token::{Token, read_token};
 use crate::device::Fill;
 use crate::luks::Cryptsetup;
 use crate::passphrase::Passphrase;
-#[doc(hidden)]
-pub use crate::released::volume_make::*;
 use crate::{device, space};
 
 /// Minimum size of a volume. Its header takes 16 MiB.

@@ -41,8 +41,6 @@ pub mod slots;
 pub(crate) mod testing;
 pub mod token;
 
-#[doc(hidden)]
-pub use crate::released::volume::*;
 pub use error::VolumeError;
 pub(crate) use make::complete_volume;
 pub use make::{MIN_BYTES, NewVolume, Terms, Unprepared};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::http::{self, Answer, Request};
+use keymesh_client::http::{self, Answer, Request};
 use keymesh_testnet::ports;
 use keymesh_testnet::process::Process;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};

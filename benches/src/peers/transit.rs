@@ -56,7 +56,7 @@ pub(super) fn decryption(mut connection: Connection, token: &str) -> Result<Ask<
     let (encrypt, decrypt) = (format!("/v1/transit/encrypt/{KEY}"), format!("/v1/transit/decrypt/{KEY}"));
     let mut samples = Vec::new();
     for _ in 0..CIPHERTEXTS {
-        let plaintext = BASE64.encode(&keymesh_agent::system::random_bytes::<32>());
+        let plaintext = BASE64.encode(&keymesh_client::system::random_bytes::<32>());
         let answer = connection.ask("POST", &encrypt, (TOKEN, token), &json!({ "plaintext": plaintext }))?;
         samples.push((json!({ "ciphertext": text(&answer["data"]["ciphertext"])? }), plaintext));
     }

@@ -20,8 +20,6 @@ use keymesh_client::roster_file::RosterFile;
 use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::membership::Members;
 
-pub use crate::released::address_cache::*;
-
 /// Maximum number of cached nodes of each kind.
 const MAX_NODES: usize = 16;
 

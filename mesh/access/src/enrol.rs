@@ -27,7 +27,6 @@ use crate::agent::Agent;
 pub use crate::evidence::Evidence;
 use crate::keys::SIGNED_LIFE;
 use crate::node_pool::{Answered, CachedRequest, NodePoolError};
-pub use crate::released::enrol::*;
 
 /// The result of [`Agent::check_evidence`].
 #[derive(Debug, Clone, PartialEq, Eq)]

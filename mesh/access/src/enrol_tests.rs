@@ -45,7 +45,7 @@ fn repeats_the_same_request_until_custodians_can_vote() {
     });
     let evidence = Evidence::AwsIid { pkcs7: vec![65; 100] };
     let agent = Arc::new(identity(5));
-    let done = enrol(&pool, &agent, tenant(), &evidence, bare(&[1, 2])).expect("enrolled");
+    let done = Agent::new(pool, agent.clone()).enrol(tenant(), &evidence, bare(&[1, 2])).expect("enrolled");
     assert_eq!((done.value.votes, done.value.facts), (3, facts()));
     let bodies = node.bodies("POST /v1/enrol");
     assert!(bodies.len() == 3 && bodies.iter().all(|body| *body == bodies[0]), "a retry must send the same request");
@@ -61,7 +61,7 @@ fn repeats_the_same_request_until_custodians_can_vote() {
 fn does_not_retry_a_used_ticket() {
     let (node, pool) = pool(|_, _| Reply::error(Code::TicketInvalid));
     let evidence = Evidence::AwsIid { pkcs7: vec![65] };
-    let error = enrol(&pool, &Arc::new(identity(5)), tenant(), &evidence, bare(&[])).expect_err("a refusal");
+    let error = Agent::new(pool, Arc::new(identity(5))).enrol(tenant(), &evidence, bare(&[])).expect_err("a refusal");
     assert_eq!(error.code(), Some(Code::TicketInvalid));
     assert_eq!(node.bodies("POST /v1/enrol").len(), 1);
 }

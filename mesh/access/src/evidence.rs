@@ -29,8 +29,7 @@ pub enum Evidence {
 }
 
 impl Evidence {
-    /// Creates evidence from these pieces. It uses the encoding of the first release where that suffices, so that
-    /// custodians of that release understand it.
+    /// Creates evidence from these pieces. An identity document of AWS and a join token have encodings of their own.
     pub fn of(pieces: Vec<Piece>) -> Self {
         match pieces.as_slice() {
             [Piece { kind: EvidenceKind::AwsInstanceIdentity, parts }] if parts.len() == 1 => {

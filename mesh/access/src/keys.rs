@@ -39,7 +39,6 @@ use self::votes::Votes;
 use crate::agent::Agent;
 use crate::node_pool::{Answered, CachedRequest, NodePoolError};
 use crate::quorum::{BlindReleaseRequest, KeyRequest, QuorumError, QuorumKey, RootPin, Warning, accuse};
-pub use crate::released::keys::*;
 use crate::tally::{First, Tally};
 
 /// Time after which a request is signed again, well before nodes reject it for its age.
@@ -126,14 +125,6 @@ impl Agent {
                 (None, Check::NewSlot | Check::Volume(_)) => request.find(Class::Quorum),
             }?;
         Ok(CheckedKey::new(got, basis))
-    }
-
-    /// Like [`Agent::key`], for a new key slot and without any knowledge. Tries the class `first` before the other one.
-    pub(crate) fn find_key(&self, wanted: &KeyRequest, first: Class) -> Result<ReleasedKey, NodePoolError> {
-        let request = CheckedRequest { agent: self, wanted, check: Check::NewSlot, known: &Known::default() };
-        let found =
-            if wanted.root.is_some() { request.get(Class::Quorum, &mut Vec::new()) } else { request.find(first) };
-        found.map(|(got, _)| got)
     }
 
     /// Gets a key from the nearest node. Unless the request pins a root, that node can invent the key, so use it only to

@@ -41,7 +41,6 @@ mod pass;
 pub mod process_key;
 #[doc(hidden)]
 pub mod quorum;
-mod released;
 mod roll;
 mod stored;
 mod tally;

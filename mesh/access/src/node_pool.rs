@@ -56,7 +56,6 @@ use crate::attempts::Attempts;
 use crate::backoff::{Backoff, retry_delay};
 use crate::contacts::Contacts;
 use crate::pass::{Ending, Pass};
-pub use crate::released::node_pool::*;
 use crate::tally::{First, Tally};
 
 /// Maximum number of simultaneous connection attempts.

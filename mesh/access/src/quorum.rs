@@ -51,7 +51,6 @@ use rand_core::CryptoRng;
 pub use keymesh_opening::Fault;
 
 use crate::process_key::ProcessKey;
-pub use crate::released::quorum::*;
 
 /// A pinned root: SHA-256 over the group keys of its committees, in order.
 ///

@@ -419,14 +419,14 @@ fn the_nearest_node_collects_partials_and_the_agent_combines_them() {
         memory: None,
         is_open: true,
     };
-    let agent = Arc::new(identity(5));
-    let got = keys::get(&pool, &agent, &wanted(mesh), Class::Quorum).expect("a key");
+    let agent = crate::Agent::new(pool, Arc::new(identity(5)));
+    let got = agent.unchecked_key(&wanted(mesh), Class::Quorum).expect("a key");
     assert_eq!(got.key.expose_secret(), [42; 64]);
     let pin = got.root.expect("a root");
     let pinned = KeyRequest { root: Some(pin), ..wanted(mesh) };
-    assert!(keys::get(&pool, &agent, &pinned, Class::Quorum).is_ok());
+    assert!(agent.unchecked_key(&pinned, Class::Quorum).is_ok());
     let wrong = KeyRequest { root: Some(RootPin([0; 32])), ..wanted(mesh) };
-    let error = keys::get(&pool, &agent, &wrong, Class::Quorum).expect_err("a refusal").to_string();
+    let error = agent.unchecked_key(&wrong, Class::Quorum).expect_err("a refusal").to_string();
     assert!(error.contains(&RootPin([0; 32]).to_string()) && error.contains("--root-public"), "{error}");
 }
 

@@ -29,7 +29,6 @@ use crate::session::change_set::ChangeSet;
 use crate::session::clock;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::{Door, Env};
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::subject::{self, Spelling};
@@ -223,21 +222,17 @@ pub(crate) fn lacking(
     part: &mut PartialTenant,
 ) -> Result<(Vec<AwaitedEntry>, BTreeMap<String, String>), AdminError> {
     let ApprovalOverview { waiting, silent, .. } = ApprovalOverview::read(env, part, Some(WITHOUT_DECISIONS))?;
-    Ok((undecided(waiting, part.tenant()), silent))
+    Ok((undecided(waiting), silent))
 }
 
 /// Returns the agents and instances that lack approvals according to any node. Use them only to tell the user to look.
 pub(crate) fn reported(env: &Env, part: &PartialTenant) -> Result<BTreeSet<(PrincipalId, String)>, AdminError> {
     let waiting = ApprovalOverview::query(env, part.tenant(), part.doors(), Some(WITHOUT_DECISIONS))?.waiting;
-    Ok(undecided(waiting, part.tenant()).into_iter().map(|entry| (entry.agent, entry.facts.instance)).collect())
+    Ok(undecided(waiting).into_iter().map(|entry| (entry.agent, entry.facts.instance)).collect())
 }
 
-fn undecided(mut waiting: Vec<AwaitedEntry>, tenant: &PartialState) -> Vec<AwaitedEntry> {
+fn undecided(mut waiting: Vec<AwaitedEntry>) -> Vec<AwaitedEntry> {
     waiting.retain(|entry| entry.required.is_none_or(|required| entry.approvals < required));
-    // Released nodes also list revoked machines.
-    if let Some(whole) = tenant.whole() {
-        waiting.retain(|entry| whole.denial_of(&entry.agent, &entry.facts.instance).is_none());
-    }
     waiting
 }
 
@@ -342,7 +337,6 @@ impl DecisionLimit {
 }
 
 fn decide_in(env: &Env, mut part: PartialTenant, word: &DecisionRequest, effect: Effect) -> Result<Plan, AdminError> {
-    ensure_final_rights(env, part.tenant())?;
     let overview = ApprovalOverview::with_keys(env, &mut part, Some(&word.instance))?;
     let key = word.key.as_deref().map(|text| part.find_key(text)).transpose()?;
     let meant = requests_meant(&overview, &word.instance, key, effect)?;
@@ -385,7 +379,7 @@ fn decide_in(env: &Env, mut part: PartialTenant, word: &DecisionRequest, effect:
         paths.push(format!("{}{}", key_path(tenant, &entry.key), limit.describe()));
         let Some(keyring) = tenant.loaded_keys().get(&entry.key).map(|key| key.keyring) else { continue };
         let DecisionLimit { key, uses, request } = limit;
-        // Only a counted opening ends after two minutes. Earlier custodians count none that an approval names.
+        // Only a counted opening ends after two minutes. Below level 5, custodians count none that an approval names.
         let uses = uses.or((request.is_some() && tenant.has(Rule::NAMED_OPENINGS_ARE_COUNTED)).then_some(1));
         let approval = Approval { agent: entry.agent, key, keyring, verdict, until, uses, request };
         changes.add(env, &Body::Approve(approval))?;
@@ -460,7 +454,6 @@ fn decided(
 
 /// Ends the signer's decisions about an instance by replacing them with approvals that permit nothing.
 fn withdraw_in(env: &Env, mut part: PartialTenant, instance: &str, key: Option<&str>) -> Result<Plan, AdminError> {
-    ensure_final_rights(env, part.tenant())?;
     let overview = ApprovalOverview::with_keys(env, &mut part, Some(instance))?;
     let key = key.map(|text| part.find_key(text)).transpose()?;
     let (now, who) = (clock::now(env)?, env.signer()?.principal());

@@ -228,9 +228,6 @@ impl AdminError {
     /// Returns the error for a text file that cannot be read. A file that is not text is not of the `expected` kind.
     pub fn unreadable(error: TextFileError, expected: &str) -> Self {
         match error {
-            TextFileError::NotText { path, source } if source.is_binary() => {
-                Self::content(path, expected, "it is not text")
-            }
             TextFileError::NotText { path, source } => Self::content(path, expected, source),
             error => error.into(),
         }

@@ -26,7 +26,6 @@ use crate::session::change_set::ChangeSet;
 use crate::session::clock;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::partial_tenant;
 
 /// Maximum size of a file. A certificate takes 2 KiB, and a much longer file is something else.
@@ -47,7 +46,6 @@ struct Distrusted {
 /// Proposes to accept machines for which only a launcher vouches.
 pub fn accept_join_tokens(env: &Env) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
-    ensure_final_rights(env, changes.held.tenant())?;
     let root = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
     changes.decide(env, &Body::TrustEvidence(root))?;
     Ok(Draft::of(env, changes).send(NodeSelection::All, |_, sent| {

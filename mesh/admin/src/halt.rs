@@ -19,8 +19,6 @@ use crate::report::revocations::longest_lease;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::{Door, Env};
-use crate::session::final_rights::ensure_newest_mesh_rules;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names::{self, principal_names};
 use crate::session::{clock, equal_proposal, partial_tenant};
 use crate::text::names::{Names, scope_path};
@@ -69,7 +67,6 @@ pub fn scope(env: &Env, path: &str, reason: String) -> Result<Plan, AdminError> 
     // With a clock that is an hour behind, the halt would end at once.
     let time = clock::best(env);
     let (changes, halt) = partial_tenant::with(env, NodeSelection::First, |part| {
-        ensure_newest_rules(env, part.tenant())?;
         let scope = names::scope(part.tenant(), path)?;
         let mut changes = ChangeSet::on_part(env, part)?;
         let statement = changes.add_at(time, &Body::Halt(NewHalt { scope, reason: reason.clone() }))?;
@@ -103,7 +100,6 @@ pub fn scope(env: &Env, path: &str, reason: String) -> Result<Plan, AdminError> 
 pub fn mesh(env: &Env, reason: String) -> Result<Plan, AdminError> {
     let time = clock::best(env);
     let mut changes = ChangeSet::on_mesh(env)?;
-    ensure_newest_mesh_rules(&changes.held.document)?;
     let scope = Scope::Tenant;
     let statement = changes.add_at(time, &Body::Halt(NewHalt { scope, reason: reason.clone() }))?;
     let halt = Halted { document: changes.document(), scope, statement };
@@ -184,7 +180,6 @@ struct Lifted {
 pub fn lift(env: &Env, path: &str) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let (tenant, now) = (changes.held.tenant(), env.now());
-    ensure_newest_rules(env, tenant)?;
     let scope = names::scope(tenant, path)?;
     let halted: Vec<&Scope> =
         tenant.halts.iter().filter(|(_, halt)| halt.is_active(now)).map(|(scope, _)| scope).collect();

@@ -22,7 +22,6 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
 use crate::session::names;
 
 /// An issuer to trust. The fields are the options of `keymesh issuer trust`.
@@ -66,9 +65,6 @@ pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
     let (name, body) = (issuer.name.clone(), Body::TrustEvidence(issuer.to_trusted()));
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    if !tenant.is_in_use(&body) {
-        return Err(needs_upgrade(tenant));
-    }
     let facts = json!({ "issuer": name, "iss": issuer.iss });
     if tenant.issuer(&name).as_ref() == Some(&issuer) {
         let text = format!("issuer {name} is trusted like this already");

@@ -119,9 +119,7 @@ pub fn wrap<G: BaseState>(
         // In a quorum keyring, the version names its root if that is not the first one of the keyring.
         None => changes.held.tenant().keyrings().get(&place.0).and_then(Keyring::named_root).map(StatementId::from),
     };
-    // Earlier versions reject statements that name the origin.
-    let is_named = matches!(material, Material::Imported(_)) && changes.held.tenant().is_at_level_3();
-    let origin = is_named.then_some(KeyOrigin::Imported);
+    let origin = matches!(material, Material::Imported(_)).then_some(KeyOrigin::Imported);
     Ok(WrappedVersion { version, generation, ciphertext, opened, origin, envelope })
 }
 

@@ -10,7 +10,6 @@ use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::{clock, equal_proposal, names, subject};
 use crate::text::format::count;
 use crate::text::time::moment;
@@ -89,7 +88,6 @@ fn are_lifted(document: &Document, statements: &[StatementId]) -> bool {
 pub fn revocation(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_final_rights(env, tenant)?;
     let is_meant = |(statement, subject): &(StatementId, &Subject)| match subject {
         _ if text.starts_with("stm_") => names::is_id_prefix(&statement.to_string(), "stm_", text),
         Subject::Instance(id) => subject::is_called(id, text),
@@ -165,7 +163,6 @@ pub(crate) fn add_interrupted(env: &Env, changes: &mut ChangeSet, key: KeyId) ->
 pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_final_rights(env, tenant)?;
     let id = names::key(tenant, text)?;
     let state = tenant.keys.get(&id).map_or(KeyState::Active, |key| key.state);
     let mut statements = interrupted(&changes, id);
@@ -188,7 +185,6 @@ pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
 pub fn destruction(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_final_rights(env, tenant)?;
     let id = names::key(tenant, text)?;
     let statements = statements_of_key(&changes, id, KeyState::Destroyed);
     if statements.is_empty() {

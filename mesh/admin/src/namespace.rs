@@ -14,7 +14,6 @@ use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::names;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::Render;
@@ -102,7 +101,6 @@ pub fn set_quota(env: &Env, path: &str, keys: Option<u64>) -> Result<Plan, Admin
     partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let scope = names::scope(changes.held.tenant(), path)?;
-        ensure_final_rights(env, changes.held.tenant())?;
         changes.decide(env, &Body::SetQuota(Quota { scope, keys }))?;
         let path = path.to_owned();
         Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {

@@ -3,7 +3,6 @@
 pub mod admit;
 #[doc(hidden)]
 pub mod backups;
-pub mod endorse;
 mod first_block;
 pub mod invite;
 pub mod place;

@@ -24,11 +24,8 @@ use std::sync::Arc;
 use evaluation_context::read;
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::outlook::ApprovalLogs;
-use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::unmeasured;
 use keymesh_mesh::policy::Policy;
-use keymesh_mesh::policy::facts::{MEMORY_ENCRYPTED, OWNS};
-use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_wire::body::{Body, CustodyClass, NewPolicy, Scope};
@@ -41,8 +38,6 @@ use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
-use crate::session::final_rights::needs_upgrade;
 use crate::session::{clock, names, partial_tenant};
 use crate::text::format::list_words;
 use crate::text::names::scope_path;
@@ -74,8 +69,7 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
             edit::written(&changes.held.document, &place, scope)?,
         )?,
     };
-    ensure_readable(changes.held.tenant(), &policy)?;
-    let advice = approval_advice(env, changes.held.tenant(), &place, &policy)?;
+    let advice = approval_advice(changes.held.tenant(), &place, &policy);
     let logs = approval_logs::read(env, changes.doors(), changes.held.tenant(), None);
     let preview = Preview::of(changes.held.document.state(), place, &text, &policy, clock::best(env), &logs);
     for line in preview.lines().into_iter().chain(advice) {
@@ -116,46 +110,22 @@ pub fn check(env: &Env, scope: &str, file: &Path) -> Result<ScopeCheck, AdminErr
     Ok(checked(file, &policy, preview))
 }
 
-/// Facts that the first release does not support. With a policy that reads one, it would refuse everything in the
-/// policy's scope.
-const NEW_FACTS: &[&str] = &["age", "approvals", "attested_by", "boot_count", "created", "measured", "spiffe_id"];
-
 /// Returns a note about a policy that requires approvals, before it is set for a scope.
-///
-/// # Errors
-/// If the policy reads new facts while a node of the tenant may still be downgraded to a release that does not support
-/// them.
-fn approval_advice(
-    env: &Env,
-    tenant: &TenantState,
-    scope: &Scope,
-    policy: &Policy,
-) -> Result<Option<String>, AdminError> {
-    if NEW_FACTS.iter().any(|fact| policy.reads(fact)) {
-        ensure_final_rights(env, tenant)?;
-    }
+fn approval_advice(tenant: &TenantState, scope: &Scope, policy: &Policy) -> Option<String> {
     if !policy.reads("approvals") {
-        return Ok(None);
+        return None;
     }
     let is_there = |id: &KeyringId| tenant.covers(scope, &Scope::Keyring(*id));
     let leased = tenant.keyrings.iter();
     let leased = leased.filter(|(id, ring)| matches!(ring.class, CustodyClass::Leased { .. }) && is_there(id));
     let leased: Vec<String> = leased.map(|(id, _)| scope_path(tenant, &Scope::Keyring(*id))).collect();
-    let first = leased.first().map(|first| {
+    leased.first().map(|first| {
         let more = if leased.len() > 1 { format!(" and {} more", leased.len() - 1) } else { String::new() };
         format!(
             "note: {first}{more}: in a leased keyring, only the lessee checks approvals; in a keyring of class quorum, \
              every custodian does"
         )
-    });
-    Ok(first)
-}
-
-/// Fails if nodes of an earlier version may still serve the tenant, and could not read the policy.
-fn ensure_readable(tenant: &PartialState, policy: &Policy) -> Result<(), AdminError> {
-    let facts = [(MEMORY_ENCRYPTED, Rule::POLICIES_READ_MEMORY_ENCRYPTION), (OWNS, Rule::KEYS_HAVE_OWNERS)];
-    let is_readable = facts.into_iter().all(|(fact, rule)| tenant.has(rule) || !policy.reads(fact));
-    if is_readable { Ok(()) } else { Err(needs_upgrade(tenant)) }
+    })
 }
 
 /// The facts about a policy that was set by a user who cannot see its effect.
@@ -169,7 +139,6 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Pla
     partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let place = names::scope(changes.held.tenant(), scope)?;
-        ensure_readable(changes.held.tenant(), policy)?;
         unmeasured(text, policy).iter().for_each(|finding| env.warn(WarningKind::WiderAccess, finding));
         changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");

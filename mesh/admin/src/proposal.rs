@@ -289,7 +289,7 @@ mod tests {
         let first = tenant.sign("ann", &policy(format!("{kept}\n{dropped}\n")));
         tenant.sign("bob", &Body::Endorse(first));
         tenant.sign("ann", &policy(kept));
-        let warning = listed(tenant.document).details["warning"].to_string();
+        let warning = listed(tenant.document).details["warnings"].to_string();
         assert!(warning.contains("join:db-2") && !warning.contains("join:db-1"), "{warning}");
     }
 

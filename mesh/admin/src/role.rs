@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::GrantedRole;
-use keymesh_wire::body::{Body, Delegation, NewRoles, Person, Role, RoleGrant, RoleRevocation, Scope};
+use keymesh_wire::body::{Body, NewRoles, Person, Role, RoleRevocation, Scope};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::WallTime;
@@ -13,12 +12,11 @@ use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
-use crate::session::change_set::{ChangeSet, not_entitled};
+use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, needs_upgrade};
 use crate::session::partial_tenant::{self, PartialTenant};
-use crate::session::right::{FROM_ADMINS, Right};
+use crate::session::right::Right;
 use crate::session::{clock, names, revoked_rights};
 use crate::text::Render;
 use crate::text::format::list_words;
@@ -97,11 +95,11 @@ fn grant_to(
     }))
 }
 
-/// Returns the statement that assigns roles, in a form that all nodes of the tenant support. If it undoes a revocation,
+/// Returns the statement that assigns roles. If it undoes a revocation,
 /// admins get a warning, and others an error.
 pub fn statement(env: &Env, tenant: &PartialState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
     let what = format!("rights of {}", new.name);
-    let body = if tenant.is_at_level_3() { assignment(tenant, signer, new)? } else { older(env, tenant, signer, new)? };
+    let body = assignment(tenant, signer, new)?;
     revoked_rights::check(env, tenant, &signer, &body, &what)?;
     Ok(body)
 }
@@ -115,14 +113,9 @@ pub(crate) fn assignment(tenant: &PartialState, signer: PrincipalId, new: NewRol
         return Err(AdminError::usage("a tenant trusts certificates as a whole")
             .hint("assign certificate-renewer without --scope"));
     }
-    if new.roles.contains(&Role::Proposer) {
-        if !tenant.has(Rule::CHANGES_APPLY_TOGETHER) {
-            return Err(needs_upgrade(tenant));
-        }
-        if new.scope != Scope::Tenant {
-            return Err(AdminError::usage("a proposer proposes changes in the whole tenant")
-                .hint("assign proposer without --scope"));
-        }
+    if new.roles.contains(&Role::Proposer) && new.scope != Scope::Tenant {
+        return Err(AdminError::usage("a proposer proposes changes in the whole tenant")
+            .hint("assign proposer without --scope"));
     }
     let is_taken = |other: &&GrantedRole| {
         other.role == Role::Launcher && other.name == new.name && other.principal != new.principal
@@ -137,40 +130,6 @@ pub(crate) fn assignment(tenant: &PartialState, signer: PrincipalId, new: NewRol
         .hint("choose another one"));
     }
     Ok(Body::AssignRoles(new))
-}
-
-/// Like [`assignment`], for a tenant in which a node may still run an earlier version.
-fn older(env: &Env, tenant: &PartialState, signer: PrincipalId, new: NewRoles) -> Result<Body, AdminError> {
-    let NewRoles { principal, name, scope, roles, until } = new;
-    if roles.contains(&Role::CertificateRenewer) {
-        ensure_newest_rules(env, tenant)?;
-    }
-    if roles.contains(&Role::Proposer) {
-        return Err(needs_upgrade(tenant));
-    }
-    let is_admin = tenant.admins().contains_key(&signer);
-    if let ([role], None) = (roles.as_slice(), until)
-        && is_admin
-        && *role <= Role::Auditor
-    {
-        return Ok(Body::Grant(RoleGrant { principal, name, role: *role, scope }));
-    }
-    let Scope::Namespace(namespace) = scope else {
-        if !is_admin {
-            return Err(AdminError::usage("only admins assign roles in the whole tenant or in a keyring")
-                .hint("name a namespace with --scope"));
-        }
-        return Err(AdminError::usage(format!(
-            "{} {} one namespace",
-            describe(&roles),
-            if roles.len() == 1 && until.is_none() { "needs" } else { "together or with an end need" }
-        ))
-        .hint("name it with --scope, such as --scope payments"));
-    };
-    ensure_final_rights(env, tenant)?;
-    let is_reserved = roles.iter().any(|role| FROM_ADMINS.contains(role));
-    let body = Body::Delegate(Delegation { principal, name, namespace, roles, until });
-    if !is_admin && is_reserved { Err(not_entitled(tenant, signer, &body)) } else { Ok(body) }
 }
 
 /// Returns the holder of one of these roles who has the same name with another key.
@@ -204,9 +163,6 @@ struct RoleChange<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
     roles: &'a [Role],
-    /// The same role, if there is only one, for compatibility with existing scripts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    role: Option<Role>,
     scope: Scope,
     /// The end of temporary roles.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -215,8 +171,7 @@ struct RoleChange<'a> {
 
 impl<'a> RoleChange<'a> {
     fn new(principal: PrincipalId, roles: &'a [Role], scope: Scope) -> Self {
-        let role = if let [role] = roles { Some(*role) } else { None };
-        Self { principal, name: None, roles, role, scope, until: None }
+        Self { principal, name: None, roles, scope, until: None }
     }
 }
 

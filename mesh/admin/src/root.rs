@@ -38,7 +38,6 @@ use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::{Door, Env};
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::Render;
@@ -56,9 +55,7 @@ pub fn create(
 ) -> Result<Plan<CreatedRoot>, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    if !hardware.is_empty() {
-        ensure_newest_rules(env, tenant)?;
-    }
+    if !hardware.is_empty() {}
     let names = principal_names(env, tenant);
     let is_suggested = texts.is_empty();
     if is_suggested {

@@ -3,7 +3,6 @@
 //! The list of expected nodes and documents comes from the mesh's signed document.
 
 mod losses;
-mod missing_rules;
 mod next_step;
 mod waiting;
 
@@ -34,7 +33,6 @@ use crate::backup::previous_nodes;
 use crate::disk;
 use crate::error::{AdminError, ErrorKind};
 use crate::node::backups::{forget_former_writers, remember_writers};
-use crate::report::founders::missing_signatures;
 use crate::report::recovery_sets::{LastDrill, PassedDrill};
 use crate::report::removed_nodes::{needed_by_tenants, only_removed, removed_nodes};
 use crate::report::status::conditions as reports;
@@ -179,9 +177,10 @@ fn examine(
     let mut survey = survey(env, held, &nodes, &documents, &tenants, &around);
     survey.forgotten.extend(held.and_then(|held| denials.missing_in(env, &held.document)));
     survey.forgotten.extend(tenants.read.iter().filter_map(|read| read.forgotten.clone()));
-    survey.unchecked.extend(reports::unknown_tenants(&nodes, &places, &read).map(|tenant| {
-        format!("tenant {tenant}, which your key may not read and its nodes of earlier versions do not check")
-    }));
+    survey.unchecked.extend(
+        reports::unknown_tenants(&nodes, &places, &read)
+            .map(|tenant| format!("tenant {tenant}, which your key may not read, and whose nodes do not answer")),
+    );
     if let Some((tenant, name)) = selected_tenant(env).filter(|(tenant, _)| !places.tenants.contains_key(tenant)) {
         survey.unchecked.push(format!("tenant {name}, which is on none of the nodes that answered"));
         places.tenants.insert(tenant, name);
@@ -193,8 +192,6 @@ fn examine(
     found.extend(tenants.read.iter().flat_map(|read| read.findings.iter().cloned()));
     let older_mesh = held.and_then(|held| rules::older_level(&held.document));
     found.extend(older_mesh.and_then(|_| rules::of_older_mesh()));
-    let levels = tenants.read.iter().filter_map(|read| Some((read.state.name().as_str(), read.state.level()?)));
-    let missing_rules = missing_rules::describe(older_mesh, &levels.collect::<Vec<_>>());
     let writers =
         remember_writers(env, nodes.iter().filter(|node| node.backup_reach().is_some()).filter_map(NodeReport::status));
     found.extend(
@@ -250,7 +247,7 @@ fn examine(
         drills: tenants.read.iter().flat_map(|read| read.drills(env)).collect(),
         unread: tenants.unread,
         removed_nodes,
-        notes: held.and_then(|held| missing_signatures(&held.document)).into_iter().chain(missing_rules).collect(),
+        notes: Vec::new(),
         name: held.map(|held| held.mesh().name.clone()),
     };
     let placed =

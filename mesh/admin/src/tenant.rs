@@ -13,13 +13,14 @@ use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::LEVEL;
 use serde::Serialize;
 
 use self::placement::{placement, send_placements};
 use self::trust_basis::TrustBasisReport;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange, Procedure};
-use crate::report::final_rights::{Awaited, AwaitedUpgrade};
+use crate::report::final_rights::Awaited;
 use crate::report::lockout::{Admins, Role};
 use crate::report::tenant::{PartialTenantReport, TenantReport};
 use crate::report::tenants::{CreatedTenant, PlacedNode, TenantEntry, TenantList};
@@ -28,9 +29,8 @@ use crate::session::change_set::ChangeSet;
 use crate::session::confirmation::Confirmation;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::{Door, Env};
-use crate::session::final_rights::{ensure_final_rights, ensure_newest_rules, settled_document};
+use crate::session::final_rights::settled_document;
 use crate::session::names::{self, principal_names};
-use crate::session::node_levels::{founders_adoption, founders_choice};
 use crate::session::{author, partial_tenant, tenant_lookup};
 use crate::text::Render;
 use crate::text::format::count;
@@ -106,9 +106,7 @@ pub fn show<T>(env: &Env, name: Option<&str>, present: impl Fn(ShownTenant<'_>) 
     let tenant = read.held.tenant();
     let awaited = (tenant.block == 0).then(|| Awaited::ask(env, tenant));
     let names = principal_names(env, tenant);
-    let mut report = TenantReport::of(&read.held.document, tenant, &names, awaited.as_ref(), env.now());
-    let has_older_rules = awaited.is_none() && !tenant.is_at_level_3();
-    report.awaited_upgrade = has_older_rules.then(|| AwaitedUpgrade::ask(env, tenant));
+    let report = TenantReport::of(&read.held.document, tenant, &names, awaited.as_ref(), env.now());
     Ok(present(ShownTenant::Whole(report)))
 }
 
@@ -149,9 +147,7 @@ pub fn place(env: &Env, who: &str, leases: bool, own: Option<bool>) -> Result<Pl
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let own = own.unwrap_or_else(|| tenant.nodes.get(&card.node).is_some_and(|placed| placed.own));
-    if own {
-        ensure_newest_rules(env, tenant)?;
-    }
+    if own {}
     changes.add(env, &Body::PlaceNode(Placement { own, ..placement(&card, leases) }))?;
     Ok(Draft::of(env, changes).then(move |env, changes| {
     let sent = send_placements(env, changes, std::slice::from_ref(&card))?;
@@ -257,10 +253,10 @@ pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, 
     } else {
         placed.iter().flat_map(|(card, _)| connect::doors_of(card)).collect()
     };
-    let mut statements = vec![statement.bytes().to_vec()];
-    if let Some(adoption) = founders_adoption(env, &doors) {
-        statements.push(founders_choice(env, &statement, &adoption)?.bytes().to_vec());
-    }
+    // The founder's choice of rules needs no other admin.
+    let (document, parents) = (Some(statement.document()), vec![statement.id()]);
+    let adoption = CheckedStatement::sign_by(&Body::AdoptLevel(LEVEL), document, parents, env.now(), &*signer)?;
+    let statements = [statement.bytes().to_vec(), adoption.bytes().to_vec()];
     Ok(Draft::with(statements).changes([planned]).step(move |env, statements| {
         let mesh = env.mesh()?;
         let send = |door: &_| connect::deliver_to(env, door, mesh, &statements, &[]);
@@ -340,7 +336,6 @@ pub fn list(env: &Env) -> Result<TenantList, AdminError> {
 pub fn set_endorsements(env: &Env, endorsements: u8) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_final_rights(env, tenant)?;
     let admins = tenant.admins.len();
     if endorsements == 0 || usize::from(endorsements) > admins {
         return Err(AdminError::usage(format!(

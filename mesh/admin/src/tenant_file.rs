@@ -26,7 +26,6 @@ use std::path::Path;
 use keymesh_advisor::assessment::{Assessment, Case};
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::proposal::list::file_of;
-use keymesh_mesh::state::authority::Rule;
 
 use self::comparison::Comparison;
 use self::difference::Action;
@@ -99,11 +98,15 @@ impl Difference {
             not_in_effects: draft.into_iter().flat_map(|draft| draft.left_out.keys().cloned()).collect(),
             approvers: (is_one_change && has_decisions).then(|| Approvers::of(present.tenant())),
             revokes_at_once: comparison.revokes_at_once(&signer),
-            could_propose: present.tenant().has(Rule::CHANGES_APPLY_TOGETHER)
-                && !present.tenant().admins().contains_key(&signer)
-                && !is_one_change,
+            could_propose: !present.tenant().admins().contains_key(&signer) && !is_one_change,
         };
         Ok(Self { file, extras, comparison, review, is_one_change })
+    }
+
+    /// Returns an error if the tenant's level would let only a part of the file pass.
+    #[doc(hidden)]
+    pub fn ensure_applicable(&self) -> Result<(), AdminError> {
+        crate::session::level_gate::ensure_administered(self.comparison.present.tenant())
     }
 
     /// Returns true if [`Difference::apply`] would try to change something.

@@ -2,7 +2,6 @@
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::tpm;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{CustodyClass, Role, Scope};
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
@@ -17,7 +16,7 @@ use zeroize::Zeroizing;
 use crate::error::{AdminError, ErrorKind};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
+use crate::session::level_gate::ensure_administered;
 use crate::session::{clock, names, partial_tenant};
 use crate::text::names::keyring_path;
 
@@ -41,9 +40,7 @@ pub fn own_keyring(
     launcher: &PrincipalId,
     scope: &Scope,
 ) -> Result<KeyringId, AdminError> {
-    if !tenant.has(Rule::KEYS_HAVE_OWNERS) {
-        return Err(needs_upgrade(tenant));
-    }
+    ensure_administered(tenant)?;
     let keyring = names::keyring(tenant, text)?;
     let (path, place) = (keyring_path(tenant, &keyring), Scope::Keyring(keyring));
     if tenant.keyrings()[&keyring].class != CustodyClass::Quorum {

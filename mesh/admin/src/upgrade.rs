@@ -1,23 +1,23 @@
 //! Lets the admins of a tenant or mesh adopt the rules of this version.
 //!
-//! Programs of earlier versions stop working with the document, so this never happens without a decision of its admins.
+//! Other rules can change which ciphertext counts, and which machines get keys. So this needs a decision of the admins.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
-use keymesh_wire::body::{Body, EvidenceKind, keyring_id};
+use keymesh_wire::body::{Body, CommitteeSpec, EvidenceKind, keyring_id};
 use keymesh_wire::ids::{NodeId, PrincipalId};
-use keymesh_wire::label::CapsulePurpose;
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::suite::{LEVEL, Level};
 use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
-use crate::report::final_rights::AwaitedUpgrade;
-use crate::report::outcome::{ChangeOutcome, SentReport};
+use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{BaseState as _, ChangeSet, name_of};
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
@@ -27,8 +27,8 @@ use crate::text::format::list_words;
 use crate::text::names::{Names, key_path, keyring_path};
 use crate::warning::WarningKind;
 
-/// Time that the command waits until the nodes apply the rules.
-const RAISE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that the command waits until the nodes apply the rules. Before a first block, they wait ten seconds for a node that is down.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Adopts the rules of this version for a tenant.
 pub fn tenant(env: &Env, named: Option<&str>) -> Result<Plan, AdminError> {
@@ -64,7 +64,7 @@ struct Upgraded {
     level: Level,
 }
 
-/// Adopts the rules, once all nodes except the `lost` ones run this version.
+/// Adopts the rules. Nodes that are down do not prevent it, because a damaged document has to rise, too.
 fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
     let (document, name) = (&changes.held.document, name_of(&changes.held.document));
     let level = document.blocks().level();
@@ -72,27 +72,70 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
         let text = format!("{name} already uses the rules of this version");
         return Ok(Plan::done(ChangeOutcome::with_own_status(SentReport::default(), text).facts(Upgraded { level })));
     }
-    let nodes = &document.state().serving_nodes() - lost;
-    let awaited = AwaitedUpgrade::new(&nodes, LEVEL, &node_levels(env), names);
-    if !awaited.is_over() {
-        let what = format!("{name} cannot use the rules of this version yet: {}", awaited.describe());
-        return Err(AdminError::usage(what).hint("upgrade and start all of its nodes, and remove those that are gone"));
+    let (nodes, levels) = (&document.state().serving_nodes() - lost, node_levels(env));
+    let older = names.sorted(nodes.iter().filter(|node| levels.get(node).is_some_and(|known| *known < LEVEL)));
+    if !older.is_empty() {
+        let what = format!("{name} cannot rise while these nodes run an earlier version: {}", list_words(&older));
+        return Err(AdminError::usage(what).hint("upgrade them to 0.5.0, and then to this version"));
     }
     let effects = effects_up_to(LEVEL, document, names);
     let impact = [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat();
     changes.add(env, &Body::AdoptLevel(LEVEL))?;
+    let (names, follows_loss) = (names.clone(), !lost.is_empty());
     Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
         let mut sent = match changes.held.document.mesh().is_some() {
             true => changes.send_everything(env)?,
             false => changes.send(env, NodeSelection::All)?,
         };
-        let level = if sent.is_effective() { raised_level(env, &mut sent.held) } else { level };
-        let what = match level >= LEVEL {
-            true => format!("{name} uses the rules of this version now"),
-            false => format!("proposed the rules of this version for {name}"),
+        let is_agreed = sent.statements.iter().all(|one| one.status.missing_endorsements() == 0);
+        let waits = sent.is_effective() || is_agreed && !follows_loss;
+        let level = if waits { raised_level(env, &mut sent.held) } else { level };
+        let outcome = if level >= LEVEL {
+            sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Effective);
+            sent.outcome(format!("{name} uses the rules of this version now"))
+        } else if waits {
+            sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Agreed);
+            let text =
+                format!("{name} is still at level {level}: enough admins agreed, but its voters have not raised it");
+            let way_forward = way_forward(env, &sent.held.document, &names);
+            ChangeOutcome::with_own_status(sent.report(), text).notes([way_forward]).bad_if(true)
+        } else {
+            sent.outcome(format!("proposed the rules of this version for {name}, which is at level {level}"))
         };
-        Ok(sent.outcome(what).notes(effects).facts(Upgraded { level }))
+        Ok(outcome.notes(effects).facts(Upgraded { level }))
     }))
+}
+
+/// Says why the voters have not raised a document, and what to do. It then rises without a further decision.
+fn way_forward(env: &Env, document: &Document, names: &Names) -> String {
+    let (levels, lost) = (node_levels(env), document.blocks().lost());
+    let is_running = |node: &NodeId| levels.contains_key(node) && !lost.contains(node);
+    let is_stuck = |voters: &CommitteeSpec| {
+        let committee = Committee::new(voters.members.clone(), voters.faults.into(), voters.threshold.into(), lost);
+        !committee.agrees(&voters.members.iter().copied().filter(is_running).collect())
+    };
+    let Some(voters) = document.voters().into_iter().find(is_stuck) else {
+        return "Enough voters answer. Those that run 0.5.0 wait for all other nodes, and for `final_after_ms` in node.toml, so \
+                upgrade them. `keymesh status` shows other problems. Then repeat this command"
+            .to_owned();
+    };
+    let running = names.sorted(voters.members.iter().filter(|node| is_running(node)));
+    let silent = names.sorted(voters.members.iter().filter(|node| !is_running(node) && !lost.contains(node)));
+    let start = format!("Too few voters answer. Start {}, and repeat this command", list_words(&silent));
+    let silent = silent.join(" ");
+    let remedy = match document.tenant().map(|tenant| format!("keymesh --tenant {}", shell_word(&tenant.name))) {
+        Some(keymesh) if voters.threshold > 0 && running.len() >= voters.threshold.into() => format!(
+            "more than half of the admins run: {keymesh} root reshare --lost {silent} --to '{} of {}'",
+            voters.threshold,
+            running.join(" ")
+        ),
+        Some(_) if voters.threshold > 0 => "see `keymesh root recover --help`".to_owned(),
+        None if document.blocks().has(Rule::MESH_DECLARES_LOST) => {
+            format!("more than half of the operators run: keymesh mesh lost {silent}")
+        }
+        _ => return start,
+    };
+    format!("{start}. After a permanent loss, {remedy}")
 }
 
 /// Returns the consequences of the upgrade that a restore includes.
@@ -105,8 +148,9 @@ fn effects_up_to(new: Level, document: &Document, names: &Names) -> Vec<String> 
     let is_guarded =
         document.tenant().is_some_and(|tenant| tenant.endorsements > 1 && !tenant.has(rule) && new >= rule.level());
     let guarded = "Renaming, and a new agent for a machine that had one, then need endorsements";
-    std::iter::once(losses(document.blocks().level(), new))
-        .chain(is_guarded.then(|| guarded.to_owned()))
+    is_guarded
+        .then(|| guarded.to_owned())
+        .into_iter()
         .chain(ending_roles(document, names))
         .chain(snp_machines(document))
         .chain(created_twice(document))
@@ -126,7 +170,7 @@ fn created_twice(document: &Document) -> Option<String> {
     (!paths.is_empty()).then(|| {
         format!(
             "These keyrings or keys, or their versions, were created twice with one id: {}. After the upgrade, the one that became \
-             final first counts, so data that needs the other no longer opens. Read \"Adopt the new rules\" in upgrading.md first",
+             final first counts, so data that needs the other no longer opens. Read \"Raise old tenants\" in upgrading.md first",
             list_words(&Vec::from_iter(paths))
         )
     })
@@ -163,18 +207,6 @@ fn ending_roles(document: &Document, names: &Names) -> Option<String> {
             list_words(&names.sorted(&holders))
         )
     })
-}
-
-/// Says which programs stop working with a document that rises from this level to the `new` one.
-fn losses(level: Level, new: Level) -> String {
-    let secrets = match level < CapsulePurpose::SECRET_LEVEL {
-        true => ", but earlier ones cannot read the secrets that newer gateways store from then on",
-        false => "",
-    };
-    format!(
-        "Nodes and command lines below level {new} then stop working with it (`keymesh version` shows the level); \
-         agents and gateways continue{secrets}"
-    )
 }
 
 /// Waits until the nodes have raised the document, and returns its level.

@@ -18,7 +18,6 @@ mod roots;
 pub mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::{RefUnwindSafe, UnwindSafe};
 
 use data_encoding::HEXLOWER;
 use keymesh_mesh::evidence;
@@ -66,10 +65,6 @@ pub struct Details {
     /// The decisions that are not assessed yet.
     case: Option<Case>,
 }
-
-// The case is only read, so a panic cannot leave it half changed. Released programs can rely on these traits.
-impl UnwindSafe for Details {}
-impl RefUnwindSafe for Details {}
 
 /// The details of a proposal before the comparison of policies and states, which can take long and needs no document.
 #[derive(Debug)]

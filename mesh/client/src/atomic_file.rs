@@ -4,7 +4,7 @@
 //! interrupted program or machine leaves no partial file. [`AtomicFile::place`] never replaces a file, even if two
 //! programs race. This also works where hard links do not exist (exFAT, directories shared with virtual machines).
 //!
-//! Temporary names are `.keymesh-PID-N.new`. If a process ended without removing its files, they are removed when the
+//! Temporary names are `.keymesh-PID-RANDOM.new`. If a process ended without removing its files, they are removed when the
 //! next file is created in the same directory.
 
 use std::fs::{self, File, OpenOptions};
@@ -12,15 +12,13 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 use std::process;
-use std::sync::atomic::{AtomicU32, Ordering};
 
-#[doc(hidden)]
-pub use crate::released::atomic_file::*;
+use tempfile::TempPath;
 
 /// A file under a temporary name. Dropping it deletes the file.
 #[derive(Debug)]
 pub struct AtomicFile {
-    path: PathBuf,
+    path: TempPath,
     target: PathBuf,
 }
 
@@ -67,17 +65,13 @@ impl AtomicFile {
     }
 
     fn with_mode(target: &Path, mode: u32) -> io::Result<(Self, File)> {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
         let folder = folder(target);
         remove_abandoned(folder);
-        let name = format!(".keymesh-{}-{}.new", process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-        let path = folder.join(name);
-        // A file of this name can only be left by an ended process that had the same process id.
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let file = OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(&path)?;
+        // Unlike `tempfile_in`, this keeps the system's error code, from which callers derive their advice.
+        let create = |path: &Path| OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(path);
+        let prefix = format!(".keymesh-{}-", process::id());
+        let (file, path) =
+            tempfile::Builder::new().prefix(&prefix).suffix(".new").make_in(folder, create)?.into_parts();
         Ok((Self { path, target: target.to_owned() }, file))
     }
 
@@ -92,7 +86,7 @@ impl AtomicFile {
     /// [`io::ErrorKind::AlreadyExists`] if the target exists; it is not changed.
     pub fn place(self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()?;
-        place_new(&self.path, &self.target)?;
+        place_new(self.path, &self.target)?;
         sync_folder(folder(&self.target))
     }
 
@@ -103,15 +97,8 @@ impl AtomicFile {
     /// I/O errors of renaming; the old file then still exists.
     pub fn replace(self) -> io::Result<()> {
         File::open(&self.path)?.sync_all()?;
-        fs::rename(&self.path, &self.target)?;
+        self.path.persist(&self.target)?;
         sync_folder(folder(&self.target))
-    }
-}
-
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        // After a rename it no longer exists. Otherwise the error that led here matters more than a failed removal.
-        let _ = fs::remove_file(&self.path);
     }
 }
 
@@ -120,21 +107,16 @@ pub(crate) fn folder(target: &Path) -> &Path {
     target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-/// Renames `draft` unless the target exists. Not every file system can do this in one step: network file systems often
-/// support only hard links, and directories shared with virtual machines support neither.
-fn place_new(draft: &Path, target: &Path) -> io::Result<()> {
-    let taken = |error: &io::Error| error.kind() == io::ErrorKind::AlreadyExists;
-    match calls::rename_to_free_name(draft, target) {
-        Err(error) if !taken(&error) => {}
-        done => return done,
-    }
-    match fs::hard_link(draft, target) {
-        Err(error) if !taken(&error) => {}
-        done => return done,
-    }
-    // An empty file reserves the name. A crash between these two lines leaves it behind, so this method comes last.
+/// Renames `draft` unless the target exists.
+fn place_new(draft: TempPath, target: &Path) -> io::Result<()> {
+    let draft = match draft.persist_noclobber(target) {
+        Err(failed) if failed.error.kind() != io::ErrorKind::AlreadyExists => failed.path,
+        done => return Ok(done?),
+    };
+    // Some file systems can neither rename to a free name nor link, so an empty file reserves the name. A crash between these two
+    // lines leaves it behind.
     drop(OpenOptions::new().write(true).create_new(true).mode(0o600).open(target)?);
-    fs::rename(draft, target).inspect_err(|_| _ = fs::remove_file(target))
+    Ok(draft.persist(target).inspect_err(|_| _ = fs::remove_file(target))?)
 }
 
 fn sync_folder(folder: &Path) -> io::Result<()> {
@@ -149,7 +131,7 @@ fn sync_folder(folder: &Path) -> io::Result<()> {
 fn remove_abandoned(folder: &Path) {
     let Ok(entries) = fs::read_dir(folder) else { return };
     for entry in entries.flatten() {
-        if writer(&entry.file_name().to_string_lossy()).is_some_and(|pid| !calls::runs(pid)) {
+        if writer(&entry.file_name().to_string_lossy()).is_some_and(|pid| !runs(pid)) {
             let _ = fs::remove_file(entry.path());
         }
     }
@@ -157,35 +139,16 @@ fn remove_abandoned(folder: &Path) {
 
 /// Parses the process id in a temporary name.
 fn writer(name: &str) -> Option<i32> {
-    let (pid, number) = name.strip_prefix(".keymesh-")?.strip_suffix(".new")?.split_once('-')?;
-    number.parse::<u32>().ok()?;
+    let (pid, _) = name.strip_prefix(".keymesh-")?.strip_suffix(".new")?.split_once('-')?;
     pid.parse().ok().filter(|pid| *pid > 0)
 }
 
-#[allow(unsafe_code)] // The standard library has neither of these calls.
-mod calls {
-    use std::ffi::CString;
-    use std::io;
-    use std::os::unix::ffi::OsStrExt as _;
-    use std::path::Path;
-
-    /// `renameat2` with `RENAME_NOREPLACE`.
-    pub(super) fn rename_to_free_name(from: &Path, to: &Path) -> io::Result<()> {
-        let (from, to) = (CString::new(from.as_os_str().as_bytes())?, CString::new(to.as_os_str().as_bytes())?);
-        let here = libc::AT_FDCWD;
-        // SAFETY: both names end in zero and are only read.
-        let done = unsafe {
-            libc::syscall(libc::SYS_renameat2, here, from.as_ptr(), here, to.as_ptr(), libc::RENAME_NOREPLACE)
-        };
-        if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
-    }
-
-    /// Returns true if a process with this id exists.
-    pub(super) fn runs(pid: i32) -> bool {
-        // SAFETY: signal 0 is never delivered; the call only checks that the process exists.
-        let there = unsafe { libc::kill(pid, 0) } == 0;
-        there || io::Error::last_os_error().raw_os_error() != Some(libc::ESRCH)
-    }
+/// Returns true if a process with this id exists.
+#[allow(unsafe_code)] // The standard library lacks this call.
+fn runs(pid: i32) -> bool {
+    // SAFETY: signal 0 is never delivered; the call only checks that the process exists.
+    let there = unsafe { libc::kill(pid, 0) } == 0;
+    there || io::Error::last_os_error().raw_os_error() != Some(libc::ESRCH)
 }
 
 #[cfg(test)]
@@ -239,8 +202,7 @@ mod tests {
         let pid = ended.id();
         ended.wait().expect("ended");
         let kept = [
-            // No real draft of this process has such a number.
-            format!(".keymesh-{}-{}.new", process::id(), u32::MAX),
+            format!(".keymesh-{}-a.new", process::id()),
             format!(".keymesh-{pid}.new"),
             ".keymesh-notes.new".to_owned(),
         ];

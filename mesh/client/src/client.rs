@@ -59,8 +59,8 @@ const RELEASE: &str = "/v1/release";
 pub enum Trust {
     /// The node must have this key.
     Pinned(NodeId),
-    /// The node must be in the signed membership of this mesh, which it sends first. Former founders can forge that, so
-    /// use this only without a place for a [`RosterFile`].
+    /// The node must be in the signed membership of this mesh, which it sends first. The client follows the
+    /// rosters from the founders' nodes on. Former founders can forge that, so use this only without a place for a [`RosterFile`].
     Mesh(MeshId),
     /// The node must be in the membership of this mesh, which it sends first, and which must follow from the last one
     /// that this machine saw.
@@ -131,8 +131,8 @@ impl Client {
                 }
             }
             Trust::Mesh(mesh) => {
-                let (members, shown) = client.founders_choice(*mesh, "/v1/membership")?;
-                client.admit(Arc::new(members.with_addresses(&shown.addresses)))?;
+                let (members, _) = client.follow_founders(&RosterFile::unsaved(*mesh))?;
+                client.admit(Arc::new(members))?;
             }
             Trust::Remembered(file) => {
                 let known = file.read_all();

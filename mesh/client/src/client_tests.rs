@@ -154,6 +154,19 @@ fn a_client_follows_new_rosters_and_refuses_old_ones() {
 }
 
 #[test]
+fn a_client_without_a_file_follows_rosters_that_several_nodes_confirmed() {
+    let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/a"), (&identity(3), "aws/a")]);
+    let rosters = [fake::roster(mesh, 4, &[1, 2, 3], &[1, 2, 3]), fake::roster(mesh, 7, &[1, 2, 5], &[1, 2, 3, 5])];
+    let later = FakeNode::with_rosters(&identity(5), &statements, &rosters);
+    Client::connect(later.address, &Trust::Mesh(mesh), TIMEOUT).expect("a member that no founder admitted");
+    let by_one = [fake::roster(mesh, 98, &[1], &[1]), fake::roster(mesh, 99, &[1, 9], &[1, 9])];
+    let accomplice = FakeNode::with_rosters(&identity(9), &statements, &by_one);
+    let error =
+        Client::connect(accomplice.address, &Trust::Mesh(mesh), TIMEOUT).expect_err("only one node vouches for it");
+    assert!(matches!(error, ClientError::NotAMember { .. }), "{error}");
+}
+
+#[test]
 fn a_single_node_cannot_claim_to_be_the_whole_mesh_if_others_are_known() {
     let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "aws/a")]);
     let liar = FakeNode::with_rosters(&identity(1), &statements, &[fake::roster(mesh, 99, &[1], &[1])]);

@@ -311,7 +311,7 @@ fn read_request(
         let mut fields = [httparse::EMPTY_HEADER; 16];
         let mut request = httparse::Request::new(&mut fields);
         if let httparse::Status::Complete(head) = request.parse(bytes).expect("a request") {
-            let field = request.headers.iter().find(|field| field.name == "Content-Length");
+            let field = request.headers.iter().find(|field| field.name == "content-length");
             let length = field.map_or(0, |field| String::from_utf8_lossy(field.value).parse().expect("a number"));
             if bytes.len() >= head + length {
                 let call = format!("{} {}", request.method?, request.path?);

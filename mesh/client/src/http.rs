@@ -8,22 +8,20 @@
 //!
 //! Timeouts belong to the stream, and callers interpret the status.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
-use std::mem;
 
 use keymesh_wire::time::Millis;
+use ureq_proto::BodyMode;
+use ureq_proto::client::state::{RecvBody, RecvResponse};
+use ureq_proto::client::{Call, RecvResponseResult, SendRequestResult};
+use ureq_proto::http::{self, Response, Version, header};
 
 /// Maximum size of a response's header, in bytes.
 pub const HEAD_BYTES: usize = 16 * 1024;
 
-/// Maximum number of header fields in a response.
-const FIELDS: usize = 64;
-
-/// Maximum size of a chunk's first line, and of each field that follows the last chunk, in bytes.
-const LINE_BYTES: usize = 1024;
-
-/// Number of bytes allocated ahead of the received ones.
-const STEP: usize = 64 * 1024;
+/// Number of bytes allocated ahead of the received ones. A record of TLS has at most that many.
+const STEP: usize = 16 * 1024;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
@@ -40,7 +38,6 @@ pub struct Request<'a> {
 /// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// The status, 200 to 599.
     pub status: u16,
     pub body: Vec<u8>,
     /// True if the server keeps the connection open.
@@ -61,23 +58,23 @@ pub enum HttpError {
     /// The connection was closed within a response.
     #[error("the response is truncated")]
     Truncated,
-    /// The header exceeds [`HEAD_BYTES`].
+    /// The header, or the lines between chunks, exceed [`HEAD_BYTES`].
     #[error("the response's header is larger than {HEAD_BYTES} bytes")]
     HeadTooLarge,
     /// The body exceeds the caller's limit.
     #[error("the response's body of {announced} bytes is over the limit of {limit}")]
     BodyTooLarge {
-        /// The length in the header, or that of the chunks up to the one that exceeds the limit.
+        /// The length in the header, or that of the chunks that have arrived.
         announced: u64,
         /// The caller's limit.
         limit: usize,
     },
     /// The response is not valid, or uses a feature that this client does not support.
     #[error("invalid or unsupported HTTP response: {0}")]
-    Malformed(&'static str),
+    Malformed(String),
     /// The caller's request cannot be encoded as HTTP.
     #[error("cannot send the request: {0}")]
-    Request(&'static str),
+    Request(String),
 }
 
 /// Sends `request` and reads its response, with at most `limit` bytes of body. After an error the stream cannot be
@@ -89,19 +86,18 @@ pub fn exchange(stream: &mut (impl Read + Write), request: &Request<'_>, limit: 
 /// Sends `requests` at once, so that their responses need only one round trip.
 pub fn send(stream: &mut impl Write, requests: &[Request<'_>]) -> Result<Responses, HttpError> {
     let mut message = Vec::new();
-    for request in requests {
-        encode(request, &mut message)?;
-    }
+    let awaited = requests.iter().map(|request| encode(request, &mut message)).collect::<Result<_, _>>();
+    let awaited = awaited.map_err(|error| HttpError::Request(error.to_string()))?;
     // Send one write, because a header in its own packet would wait for the server's delayed acknowledgement.
     stream.write_all(&message)?;
     stream.flush()?;
-    Ok(Responses { awaited: requests.len(), arrived: Vec::with_capacity(4096) })
+    Ok(Responses { awaited, arrived: Vec::new() })
 }
 
 /// The responses to requests that were sent at once, in the order of the requests.
 #[derive(Debug)]
 pub struct Responses {
-    awaited: usize,
+    awaited: VecDeque<Call<RecvResponse>>,
     /// The bytes that arrived after the last response.
     arrived: Vec<u8>,
 }
@@ -109,134 +105,130 @@ pub struct Responses {
 impl Responses {
     /// Reads the next response, with at most `limit` bytes of body. After an error the stream cannot be reused.
     pub fn read(&mut self, stream: &mut impl Read, limit: usize) -> Result<Answer, HttpError> {
-        let answer = receive(stream, &mut self.arrived, limit)?;
-        self.awaited = self.awaited.saturating_sub(1);
-        if self.awaited == 0 && !self.arrived.is_empty() {
-            return Err(HttpError::Malformed("bytes follow the response"));
+        let mut call = self.awaited.pop_front().ok_or_else(|| malformed("no request waits for it"))?;
+        let head = self.read_head(stream, &mut call)?;
+        let body = match call.proceed() {
+            Some(RecvResponseResult::RecvBody(call)) => self.read_body(stream, call, limit)?,
+            _ => Vec::new(),
+        };
+        if self.awaited.is_empty() && !self.arrived.is_empty() {
+            return Err(malformed("bytes follow the response"));
         }
-        Ok(answer)
+        let values = |name| head.headers().get_all(name).iter().filter_map(|value| value.to_str().ok());
+        let closes = values(header::CONNECTION).any(|value| value.to_ascii_lowercase().contains("close"));
+        // Nodes do not use the other form, which is a date.
+        let seconds = values(header::RETRY_AFTER).find_map(|value| value.parse::<u64>().ok());
+        Ok(Answer {
+            status: head.status().as_u16(),
+            body,
+            // The metadata service of some EC2 instances answers in HTTP/1.0, which closes the connection.
+            keeps: head.version() == Version::HTTP_11 && !closes,
+            retry_after: seconds.map(|seconds| Millis(seconds.saturating_mul(1000))),
+        })
+    }
+
+    fn read_head(&mut self, stream: &mut impl Read, call: &mut Call<RecvResponse>) -> Result<Response<()>, HttpError> {
+        loop {
+            let (used, head) = call.try_response(&self.arrived, false).map_err(malformed)?;
+            self.arrived.drain(..used);
+            match head {
+                Some(head) if !head.status().is_informational() => return unambiguous(head),
+                _ if used > 0 => return Err(malformed("a status below 200")),
+                _ => {}
+            }
+            let room = HEAD_BYTES.saturating_sub(self.arrived.len());
+            if room == 0 {
+                return Err(HttpError::HeadTooLarge);
+            }
+            if read_some(stream, &mut self.arrived, room)? == 0 {
+                return Err(if self.arrived.is_empty() { HttpError::Closed } else { HttpError::Truncated });
+            }
+        }
+    }
+
+    fn read_body(
+        &mut self,
+        stream: &mut impl Read,
+        mut call: Call<RecvBody>,
+        limit: usize,
+    ) -> Result<Vec<u8>, HttpError> {
+        let within_limit = |announced: u64| match announced <= limit as u64 {
+            true => Ok(()),
+            false => Err(HttpError::BodyTooLarge { announced, limit }),
+        };
+        match call.body_mode() {
+            BodyMode::LengthDelimited(announced) => within_limit(announced)?,
+            BodyMode::CloseDelimited => return Err(malformed("no length")),
+            BodyMode::Chunked | BodyMode::NoBody => {}
+        }
+        // `framing` counts the bytes since the last byte of the body, so that endless trailers are refused.
+        let (mut body, mut framing) = (Vec::new(), 0);
+        while !call.can_proceed() {
+            let start = body.len();
+            body.resize(start + self.arrived.len(), 0);
+            let (used, got) = call.read(&self.arrived, &mut body[start..]).map_err(malformed)?;
+            body.truncate(start + got);
+            self.arrived.drain(..used);
+            within_limit(body.len() as u64)?;
+            framing = if got == 0 { framing + used } else { 0 };
+            if used == 0 && framing + self.arrived.len() >= HEAD_BYTES {
+                return Err(HttpError::HeadTooLarge);
+            }
+            if used == 0 && read_some(stream, &mut self.arrived, STEP)? == 0 {
+                return Err(HttpError::Truncated);
+            }
+        }
+        Ok(body)
     }
 }
 
-fn encode(request: &Request<'_>, message: &mut Vec<u8>) -> Result<(), HttpError> {
-    let plain = |text: &str| text.bytes().all(|byte| (0x21..0x7f).contains(&byte));
-    if !request.path.starts_with('/') || !plain(request.path) || !plain(request.method) || !plain(request.host) {
-        return Err(HttpError::Request("method, path or host contains a character that needs escaping"));
+/// Appends a request to `message`, and returns the reader of its response.
+fn encode(request: &Request<'_>, message: &mut Vec<u8>) -> Result<Call<RecvResponse>, Box<dyn std::error::Error>> {
+    // The library would send these characters as they are, or omit the rest of the path.
+    if !request.path.starts_with('/') || !request.path.is_ascii() || request.path.contains('#') {
+        return Err("the path contains a character that needs escaping".into());
     }
-    let mut head = format!("{} {} HTTP/1.1\r\nHost: {}\r\n", request.method, request.path, request.host);
+    let mut head = http::Request::builder().method(request.method).uri(request.path).header(header::HOST, request.host);
     for (name, value) in request.fields {
-        if !plain(name) || !value.bytes().all(|byte| (0x20..0x7f).contains(&byte)) {
-            return Err(HttpError::Request("a header field contains a control character"));
-        }
-        head.push_str(&format!("{name}: {value}\r\n"));
+        head = head.header(*name, *value);
     }
-    if let Some(body) = request.body {
-        head.push_str(&format!("Content-Length: {}\r\n", body.len()));
+    let body = request.body.unwrap_or_default();
+    if request.method != "GET" {
+        head = head.header(header::CONTENT_LENGTH, body.len());
     }
-    head.push_str("\r\n");
-    message.extend_from_slice(head.as_bytes());
-    message.extend_from_slice(request.body.unwrap_or_default());
-    Ok(())
-}
-
-/// The parsed header, with the length of the body that follows.
-struct Head {
-    bytes: usize,
-    status: u16,
-    length: Length,
-    keeps: bool,
-    retry_after: Option<Millis>,
-}
-
-#[derive(Clone, Copy)]
-enum Length {
-    Bytes(u64),
-    Chunked,
-}
-
-/// Reads a response that starts with the bytes in `arrived`, and leaves there what follows it.
-fn receive(stream: &mut impl Read, arrived: &mut Vec<u8>, limit: usize) -> Result<Answer, HttpError> {
-    let head = loop {
-        if let Some(head) = parse(arrived)? {
-            break head;
+    let (mut call, mut buffer) = (Call::new(head.body(())?)?.proceed(), [0; HEAD_BYTES]);
+    while !call.can_proceed() {
+        let length = call.write(&mut buffer)?;
+        message.extend_from_slice(&buffer[..length]);
+    }
+    let sent = match call.proceed()? {
+        Some(SendRequestResult::RecvResponse(call)) if body.is_empty() => Some(call),
+        Some(SendRequestResult::SendBody(mut call)) => {
+            message.extend_from_slice(body);
+            call.consume_direct_write(body.len())?;
+            call.proceed()
         }
-        if arrived.len() >= HEAD_BYTES {
-            return Err(HttpError::HeadTooLarge);
-        }
-        let room = 4096.min(HEAD_BYTES - arrived.len());
-        if read_some(stream, arrived, room)? == 0 {
-            return Err(if arrived.is_empty() { HttpError::Closed } else { HttpError::Truncated });
-        }
+        _ => None,
     };
-    arrived.drain(..head.bytes);
-    let body = match head.length {
-        Length::Bytes(announced) => take(stream, arrived, within(limit, announced)?)?,
-        Length::Chunked => take_chunks(stream, arrived, limit)?,
-    };
-    Ok(Answer { status: head.status, body, keeps: head.keeps, retry_after: head.retry_after })
+    Ok(sent.ok_or("the method allows no body")?)
 }
 
-fn within(limit: usize, announced: u64) -> Result<usize, HttpError> {
-    let length = usize::try_from(announced).ok().filter(|length| *length <= limit);
-    length.ok_or(HttpError::BodyTooLarge { announced, limit })
-}
-
-/// Reads a body in chunks (RFC 9112, section 7.1). Ignores their extensions, and the fields after the last one.
-fn take_chunks(stream: &mut impl Read, arrived: &mut Vec<u8>, limit: usize) -> Result<Vec<u8>, HttpError> {
-    let mut body = Vec::new();
-    loop {
-        let line = take_line(stream, arrived)?;
-        let digits = line.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii_end();
-        let size = number(digits, 16).ok_or(HttpError::Malformed("a chunk without a valid size"))?;
-        if size == 0 {
-            break;
-        }
-        let total = within(limit, size.saturating_add(body.len() as u64))?;
-        body.extend(take(stream, arrived, total - body.len())?);
-        if take(stream, arrived, 2)? != b"\r\n" {
-            return Err(HttpError::Malformed("a chunk that is longer than its size"));
-        }
+/// Refuses a header that leaves a choice of how to read the body.
+fn unambiguous(head: Response<()>) -> Result<Response<()>, HttpError> {
+    let all = |name| head.headers().get_all(name).iter();
+    let is_chunked = |value: &http::HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"chunked");
+    if all(header::CONTENT_ENCODING).next().is_some() || !all(header::TRANSFER_ENCODING).all(is_chunked) {
+        return Err(malformed("an encoding"));
     }
-    for _ in 0..=FIELDS {
-        if take_line(stream, arrived)?.is_empty() {
-            return Ok(body);
-        }
+    let has_list = all(header::CONTENT_LENGTH).any(|value| value.as_bytes().contains(&b','));
+    if has_list || all(header::CONTENT_LENGTH).chain(all(header::TRANSFER_ENCODING)).count() > 1 {
+        return Err(malformed("two lengths"));
     }
-    Err(HttpError::HeadTooLarge)
+    Ok(head)
 }
 
-/// Returns the next line between chunks, without its end.
-fn take_line(stream: &mut impl Read, arrived: &mut Vec<u8>) -> Result<Vec<u8>, HttpError> {
-    loop {
-        if let Some(length) = arrived.iter().take(LINE_BYTES).position(|byte| b"\r\n".contains(byte)) {
-            let line = take(stream, arrived, length)?;
-            let is_whole = take(stream, arrived, 2)? == b"\r\n";
-            return if is_whole { Ok(line) } else { Err(HttpError::Malformed("a line that does not end with CRLF")) };
-        }
-        if arrived.len() >= LINE_BYTES {
-            return Err(HttpError::Malformed("a long line between chunks"));
-        }
-        if read_some(stream, arrived, LINE_BYTES)? == 0 {
-            return Err(HttpError::Truncated);
-        }
-    }
-}
-
-/// Returns the next `length` bytes, starting with those in `arrived`.
-fn take(stream: &mut impl Read, arrived: &mut Vec<u8>, length: usize) -> Result<Vec<u8>, HttpError> {
-    while arrived.len() < length {
-        let room = STEP.min(length - arrived.len());
-        if read_some(stream, arrived, room)? == 0 {
-            return Err(HttpError::Truncated);
-        }
-    }
-    let rest = arrived.split_off(length);
-    Ok(mem::replace(arrived, rest))
-}
-
-/// Parses digits without the sign that `from_str_radix` would accept.
-fn number(digits: &[u8], radix: u32) -> Option<u64> {
-    u64::from_str_radix(std::str::from_utf8(digits).ok().filter(|text| !text.starts_with('+'))?, radix).ok()
+fn malformed(problem: impl ToString) -> HttpError {
+    HttpError::Malformed(problem.to_string())
 }
 
 /// Appends at most `room` bytes. Returns 0 at the end of the stream.
@@ -253,49 +245,6 @@ fn read_some(stream: &mut impl Read, to: &mut Vec<u8>, room: usize) -> Result<us
     };
     to.truncate(from + *got.as_ref().unwrap_or(&0));
     Ok(got?)
-}
-
-/// Parses the header at the start of `bytes`. Returns `None` if it is incomplete.
-fn parse(bytes: &[u8]) -> Result<Option<Head>, HttpError> {
-    let mut fields = [httparse::EMPTY_HEADER; FIELDS];
-    let mut response = httparse::Response::new(&mut fields);
-    let head = match response.parse(bytes) {
-        Ok(httparse::Status::Complete(head)) => head,
-        Ok(httparse::Status::Partial) => return Ok(None),
-        Err(httparse::Error::TooManyHeaders) => return Err(HttpError::HeadTooLarge),
-        Err(_) => return Err(HttpError::Malformed("the header cannot be parsed")),
-    };
-    let status = response.code.filter(|code| (200..600).contains(code));
-    let status = status.ok_or(HttpError::Malformed("a status outside 200 to 599"))?;
-    // The metadata service of some EC2 instances answers in HTTP/1.0, which closes the connection.
-    let (mut lengths, mut keeps, mut retry_after) = (Vec::new(), response.version == Some(1), None);
-    for field in response.headers.iter() {
-        if field.name.eq_ignore_ascii_case("transfer-encoding") {
-            // HTTP/1.0 has no chunks.
-            if !field.value.eq_ignore_ascii_case(b"chunked") || response.version != Some(1) {
-                return Err(HttpError::Malformed("a transfer encoding"));
-            }
-            lengths.push(Length::Chunked);
-        } else if field.name.eq_ignore_ascii_case("content-encoding") {
-            return Err(HttpError::Malformed("a content encoding"));
-        } else if field.name.eq_ignore_ascii_case("content-length") {
-            let bytes = number(field.value, 10).ok_or(HttpError::Malformed("a length that is not a number"))?;
-            lengths.push(Length::Bytes(bytes));
-        } else if field.name.eq_ignore_ascii_case("retry-after") {
-            // Nodes do not use the other form, which is a date.
-            let seconds = std::str::from_utf8(field.value).ok().and_then(|text| text.trim().parse::<u64>().ok());
-            retry_after = seconds.map(|seconds| Millis(seconds.saturating_mul(1000)));
-        } else if field.name.eq_ignore_ascii_case("connection") {
-            keeps &= !String::from_utf8_lossy(field.value).to_ascii_lowercase().split(',').any(|s| s.trim() == "close");
-        }
-    }
-    let length = match (&lengths[..], status) {
-        ([] | [Length::Chunked], 204 | 304) => Length::Bytes(0),
-        ([length], _) => *length,
-        ([_, _, ..], _) => return Err(HttpError::Malformed("two lengths")),
-        ([], _) => return Err(HttpError::Malformed("no length")),
-    };
-    Ok(Some(Head { bytes: head, status, length, keeps, retry_after }))
 }
 
 #[cfg(test)]
@@ -318,7 +267,8 @@ mod tests {
 
     /// Returns the responses to this many requests.
     fn awaited(awaited: usize) -> Responses {
-        Responses { awaited, arrived: Vec::new() }
+        let request = Request { method: "GET", path: "/", host: "a", fields: &[], body: None };
+        send(&mut io::sink(), &vec![request; awaited]).expect("sent")
     }
 
     fn read(text: &[u8], limit: usize) -> Result<Answer, HttpError> {
@@ -372,11 +322,12 @@ mod tests {
     fn limits_chunks_and_everything_around_them() {
         let error = |rest: &str| read(format!("{CHUNKED}{rest}").as_bytes(), 100).expect_err("a refusal");
         assert!(matches!(error(&"1\r\nx\r\n".repeat(101)), HttpError::BodyTooLarge { announced: 101, limit: 100 }));
-        assert!(matches!(error("1\r\nx\r\nffffffffffffffff\r\n"), HttpError::BodyTooLarge { .. }));
+        let huge = format!("ffffffffffffffff\r\n{}", "x".repeat(200));
+        assert!(matches!(error(&huge), HttpError::BodyTooLarge { .. }));
         for endless in ["0".repeat(HEAD_BYTES), format!("1;{}", "x".repeat(HEAD_BYTES))] {
-            assert!(matches!(error(&endless), HttpError::Malformed(_)));
+            assert!(matches!(error(&endless), HttpError::HeadTooLarge));
         }
-        assert!(matches!(error(&format!("0\r\n{}", "A: b\r\n".repeat(FIELDS + 1))), HttpError::HeadTooLarge));
+        assert!(matches!(error(&format!("0\r\n{}", "A: b\r\n".repeat(HEAD_BYTES))), HttpError::HeadTooLarge));
     }
 
     #[test]
@@ -416,8 +367,8 @@ mod tests {
     fn rejects_an_oversized_header_without_storing_it() {
         let long = format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "a".repeat(HEAD_BYTES));
         assert!(matches!(read(long.as_bytes(), 100), Err(HttpError::HeadTooLarge)));
-        let many = format!("HTTP/1.1 200 OK\r\n{}\r\n", "A: b\r\n".repeat(FIELDS + 1));
-        assert!(matches!(read(many.as_bytes(), 100), Err(HttpError::HeadTooLarge)));
+        let many = format!("HTTP/1.1 200 OK\r\n{}\r\n", "A: b\r\n".repeat(200));
+        assert!(matches!(read(many.as_bytes(), 100), Err(HttpError::Malformed(_))));
         let endless = awaited(1).read(&mut io::repeat(b'a'), 100);
         assert!(matches!(endless, Err(HttpError::Malformed(_) | HttpError::HeadTooLarge)));
     }
@@ -459,8 +410,8 @@ mod tests {
         let request =
             Request { method: "POST", path: "/v1/x", host: "[::1]:1", fields: &[("A", "b c")], body: Some(b"{}") };
         send(&mut out, &[request]).expect("sent");
-        assert_eq!(out, b"POST /v1/x HTTP/1.1\r\nHost: [::1]:1\r\nA: b c\r\nContent-Length: 2\r\n\r\n{}");
-        for path in ["v1", "/a b", "/a\r\nX: y", "/\u{e9}"] {
+        assert_eq!(out, b"POST /v1/x HTTP/1.1\r\nhost: [::1]:1\r\na: b c\r\ncontent-length: 2\r\n\r\n{}");
+        for path in ["v1", "/a b", "/a\r\nX: y", "/\u{e9}", "/a#b"] {
             assert!(matches!(send(&mut out, &[Request { path, ..request }]), Err(HttpError::Request(_))), "{path:?}");
         }
         let fields = &[("A", "b\r\nC: d")];

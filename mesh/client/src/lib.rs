@@ -44,7 +44,6 @@ pub mod platform;
 pub mod programs;
 pub mod query;
 pub mod recovery;
-mod released;
 pub mod roster_file;
 pub mod sigv4;
 pub mod system;

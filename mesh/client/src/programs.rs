@@ -1,17 +1,15 @@
 //! Finds programs of the operating system, and runs those that access a TPM in a private directory for their files.
 
 use std::env;
-use std::fs::{self, DirBuilder};
+use std::fs::{self, Permissions};
 use std::io::{self, Read, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use data_encoding::HEXLOWER;
-
-use crate::system;
+use tempfile::TempDir;
 
 /// Timeout of a program. A slow TPM takes up to a minute to create an RSA key.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -41,7 +39,7 @@ pub fn find(program: &str) -> Option<PathBuf> {
 #[derive(Debug)]
 pub struct Programs {
     package: &'static str,
-    folder: PathBuf,
+    folder: TempDir,
 }
 
 impl Programs {
@@ -50,11 +48,8 @@ impl Programs {
     /// # Errors
     /// [`ProgramError`].
     pub fn new(package: &'static str) -> Result<Self, ProgramError> {
-        // Other users may write to the parent directory, so the name must be unpredictable.
-        let name = format!("keymesh-{}", HEXLOWER.encode(&system::random_bytes::<16>()));
-        let folder = env::temp_dir().join(name);
-        let made = DirBuilder::new().mode(0o700).create(&folder);
-        made.map_err(|error| failed(package, format!("cannot create {}: {error}", folder.display())))?;
+        let made = tempfile::Builder::new().prefix("keymesh-").permissions(Permissions::from_mode(0o700)).tempdir();
+        let folder = made.map_err(|error| failed(package, format!("cannot create a directory: {error}")))?;
         Ok(Self { package, folder })
     }
 
@@ -63,7 +58,7 @@ impl Programs {
     /// # Errors
     /// [`ProgramError`].
     pub fn write(&self, name: &str, bytes: &[u8]) -> Result<(), ProgramError> {
-        fs::write(self.folder.join(name), bytes)
+        fs::write(self.path(name), bytes)
             .map_err(|error| failed(self.package, format!("cannot write {}: {error}", self.path(name).display())))
     }
 
@@ -72,13 +67,13 @@ impl Programs {
     /// # Errors
     /// [`ProgramError`].
     pub fn read(&self, name: &str) -> Result<Vec<u8>, ProgramError> {
-        fs::read(self.folder.join(name))
+        fs::read(self.path(name))
             .map_err(|error| failed(self.package, format!("cannot read {}: {error}", self.path(name).display())))
     }
 
     /// Returns the path of a file in the directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.folder.path().join(name)
     }
 
     /// Runs a program in the directory with `input` on standard input, and returns its output.
@@ -88,8 +83,8 @@ impl Programs {
     pub fn run(&self, program: &'static str, arguments: &[&str], input: &[u8]) -> Result<Vec<u8>, ProgramError> {
         let path = find(program)
             .ok_or_else(|| failed(program, format!("it is not installed; install the package `{}`", self.package)))?;
-        let done =
-            run(&path, &self.folder, arguments, input, LIMIT).map_err(|error| failed(program, error.to_string()))?;
+        let done = run(&path, self.folder.path(), arguments, input, LIMIT)
+            .map_err(|error| failed(program, error.to_string()))?;
         if !done.status.success() {
             let printed = String::from_utf8_lossy(&done.stderr);
             let mut lines = printed.lines().map(str::trim);
@@ -97,13 +92,6 @@ impl Programs {
             return Err(failed(program, format!("{}: {}", done.status, line.unwrap_or_default())));
         }
         Ok(done.stdout)
-    }
-}
-
-impl Drop for Programs {
-    fn drop(&mut self) {
-        // A directory that cannot be deleted is harmless.
-        let _ = fs::remove_dir_all(&self.folder);
     }
 }
 

@@ -18,7 +18,7 @@ use crate::atomic_file::AtomicFile;
 
 const MAX_BYTES: u64 = 64 * 1024;
 
-/// The start of the line with the [`OperatorMemory`]. It is a comment after the end, so that earlier versions can read the file.
+/// The start of the line with the [`OperatorMemory`]. It is a comment after the end, where files without it have nothing.
 const OPERATORS: &str = "# operators ";
 
 /// The file for one mesh.
@@ -33,6 +33,11 @@ impl RosterFile {
     /// Returns the file at `path`, which need not exist.
     pub fn new(path: PathBuf, mesh: MeshId) -> Self {
         Self { path, mesh, first_votes: 1 }
+    }
+
+    /// Returns a file that never exists, for a client without memory. It believes no single node that claims to be the whole mesh.
+    pub(crate) fn unsaved(mesh: MeshId) -> Self {
+        Self { path: PathBuf::new(), mesh, first_votes: 2 }
     }
 
     /// Sets the number of nodes that the client knows. If there are several, it does not believe a single one that

@@ -7,9 +7,6 @@ use getrandom::SysRng;
 use keymesh_wire::time::{BootTime, Now, WallTime};
 use rand_core::UnwrapErr;
 
-#[doc(hidden)]
-pub use crate::released::system::*;
-
 /// Returns the operating system's random number generator. If it fails, the process ends, because nothing works without
 /// it.
 pub fn randomness() -> UnwrapErr<SysRng> {

@@ -67,7 +67,6 @@ pub mod mask;
 mod partial;
 mod proof;
 mod public_hash;
-mod released;
 mod rng;
 mod schedule;
 pub mod seats;
@@ -89,8 +88,6 @@ pub use dkg::{
 };
 pub use partial::{Partial, PartialError, open_partial};
 pub use public_hash::public_hash;
-#[doc(hidden)]
-pub use released::root::*;
 pub use seats::{ExchangeError, ExchangePartial, PublicShare, Seat, SeatPlan, combine_exchange, combine_public};
 pub use share::{KeyShare, RootPublic};
 pub use suite::{Ciphersuite, Element, Ristretto, Scalar, Suite};

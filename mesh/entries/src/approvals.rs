@@ -24,7 +24,7 @@ pub use self::waiting::WaitingReleases;
 use crate::reader::Reader;
 use crate::session::Caller;
 
-/// The query with which a client asks only for the requests. Released nodes ignore it.
+/// The query with which a client asks only for the requests.
 pub const WITHOUT_DECISIONS: &str = "decisions=none";
 
 /// Returns the error for a refused request. If it lacks only approvals, adds this to its record, and remembers it for the
@@ -175,7 +175,7 @@ mod tests {
             further: None,
         };
         let said = waits_for(&ApprovalNeeded { facts, approvals: 1, required: 3 });
-        assert!(said.starts_with(AWAITS_APPROVAL), "released agents recognise the message by this prefix");
+        assert!(said.starts_with(AWAITS_APPROVAL));
         assert!(said.contains("1 of 3") && said.contains("approve rack-7`"), "{said}");
     }
 }

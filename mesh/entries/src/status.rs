@@ -5,25 +5,17 @@ use keymesh_wire::api::Status;
 use keymesh_wire::ids::TenantId;
 use serde::{Deserialize, Serialize};
 
-/// A node's status, with the fields that the released type cannot gain.
+/// A node's status, with the facts about backups and ciphertexts that only admins' programs read.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct NodeStatus {
     #[serde(flatten)]
     pub status: Status,
     /// Its continuous backup at each destination.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub continuous_backups: Vec<BackupProgress>,
-    /// The tenants whose keys need ciphertexts that it lacks now. Its conditions report only gaps that have lasted. Nodes of
-    /// earlier versions return none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing_ciphertexts: Option<Vec<TenantId>>,
-}
-
-impl NodeStatus {
-    pub fn new(status: Status, continuous_backups: Vec<BackupProgress>) -> Self {
-        Self { status, continuous_backups, missing_ciphertexts: None }
-    }
+    /// The tenants whose keys need ciphertexts that it lacks now. Its conditions report only gaps that have lasted.
+    #[serde(default)]
+    pub missing_ciphertexts: Vec<TenantId>,
 }
 
 /// A node's section `[backup]`, which only operators may read. It names files, but has none of their contents.

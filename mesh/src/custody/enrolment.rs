@@ -44,12 +44,6 @@ use crate::state::authority::Rule;
 use crate::state::tenant::{BindingStatus, GrantedRole, TenantState, is_same_instance};
 use crate::view::{TenantView, View};
 
-// Paths of an earlier release.
-#[doc(hidden)]
-pub use super::voting::vote_response;
-#[doc(hidden)]
-pub use keymesh_wire::reason::Reason as Hint;
-
 pub(crate) use fleet::complete_vote;
 
 /// The tolerated difference between the clocks of a launcher and a provider.

@@ -67,7 +67,8 @@ pub enum CustodyMessage {
     /// The newest statements of the custodian that sent `TipsAsk`, at most [`limits::PARENTS`], with its nonce.
     #[n(7)]
     Tips(#[n(0)] TenantId, #[n(1)] Nonce, #[n(2)] Vec<StatementId>),
-    /// A step of a repair: envelopes of [`RepairMessage`]s, the first of them the sender's own.
+    /// A step of a repair with long-term keys, which nodes ignore. 0.5.0 can try one in a tenant without blocks, and then uses
+    /// [`crate::repair::RepairFrame`]s again.
     #[n(8)]
     Repair(#[n(0)] Vec<ByteVec>),
     /// Audit records for the receiver to keep. Like the answer, only for nodes of level 2 or higher.
@@ -119,26 +120,6 @@ pub enum CustodyMessage {
 }
 
 impl CustodyMessage {
-    /// Returns the lowest level of nodes that can read the message.
-    pub fn lowest_level(&self) -> Level {
-        match self {
-            Self::DiskAsk(..) => Level(6),
-            Self::VersionAsk(..) => Level(5),
-            Self::CountAsk(_) | Self::SecretsAsk(..) | Self::Secrets(..) => Level(4),
-            Self::GatewayAsk(..) | Self::SeedAsk(_) => Level(3),
-            Self::Copies(_) | Self::Kept(_) | Self::ReceiptSeen(_) => Level(2),
-            Self::Hello(_)
-            | Self::Ceremony(_)
-            | Self::LeaseAsk(..)
-            | Self::QuorumAsk(..)
-            | Self::EnrolAsk(_)
-            | Self::Answer(_)
-            | Self::TipsAsk(..)
-            | Self::Tips(..)
-            | Self::Repair(_) => Level(1),
-        }
-    }
-
     /// Encodes the message as a frame.
     pub fn to_frame(&self) -> Vec<u8> {
         codec::encode(self)
@@ -312,8 +293,7 @@ pub struct PartialReply {
     /// The sequence number of the custodian's audit record.
     #[n(4)]
     pub audit: u64,
-    /// What a lessee must know before it uses the partial. Only for tenants at level 3, because earlier versions cannot
-    /// read it.
+    /// What a lessee must know before it uses the partial. Only for tenants from level 3 on.
     #[n(5)]
     pub prerequisites: Option<Prerequisites>,
 }

@@ -335,8 +335,7 @@ impl TestMesh {
             mesh: self.mesh_id(),
             clock_tolerance: Millis::seconds(30),
             refresh_after: None,
-            blocks_after: None,
-            level_since: WallTime(0),
+            rises: crate::replica::Rises::Never,
             tenant_keys: None,
             tenant_creators: TenantCreators::Anyone,
         };

@@ -1,7 +1,7 @@
 //! The messages for comparing documents by buckets.
 //!
-//! These frames have their own protocol (`/keymesh/compare/1`), which nodes of earlier versions do not support. A node
-//! announces its support with a [`greeting`]. After a session has started, all versions continue in the same way.
+//! These frames have their own protocol (`/keymesh/compare/1`). A node uses it once the peer has sent a
+//! [`greeting`]. After a session has started, both kinds of comparison continue in the same way.
 
 use keymesh_wire::codec;
 use keymesh_wire::ids::{DocumentId, StatementId};

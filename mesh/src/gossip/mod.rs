@@ -159,14 +159,13 @@ impl Gossip {
             lag: BTreeMap::new(),
             offered: BTreeMap::new(),
         });
-        // The peer may now run an earlier version.
         (entry.up, entry.compares) = (true, false);
         // Statements that did not seem to reach it may have been lost with the connection.
         for lag in entry.lag.values_mut() {
             (lag.given, lag.unchanged) = (None, 0);
             lag.quiet_until = lag.quiet_until.min(now.plus(QUIET));
         }
-        // Wait for its greeting, which shows whether it supports digests by bucket. The other kind costs much more.
+        // Wait for its greeting, after which both use digests by bucket. The other kind costs much more.
         self.schedule.up(peer, now.plus(GREETING));
         self.blobs_at = self.blobs_at.min(now);
     }

@@ -15,7 +15,7 @@ pub(super) const QUIET: Millis = Millis(1000);
 /// The kind of digests with which two nodes compare a document.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Digests {
-    /// Over all ids; used by nodes of earlier versions.
+    /// Over all ids; used until the peer has greeted, as 0.5.0 does.
     Whole,
     /// Over each bucket.
     ByBucket,

@@ -83,7 +83,7 @@ impl LocalNode {
             return;
         }
         let what = format!("two machines use the key of {agent}, or one of its disks was rolled back");
-        // Before the first block, nodes may still return to earlier releases, which do not know this statement.
+        // The statement counts only in a document with blocks.
         if state.block > 0 && self.author(tenant.into(), &Body::ReportFork(fork), cx).is_some() {
             let what =
                 format!("{what}: keys are withheld until an admin decides with `keymesh instance accept` or `reject`");

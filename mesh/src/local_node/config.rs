@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::sign::Identity;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::Millis;
 use serde::{Deserialize, Serialize};
 
 /// The configuration of a replica.
@@ -16,15 +16,21 @@ pub struct ReplicaConfig {
     pub clock_tolerance: Millis,
     /// The age of shares at which this node, as one of their custodians, requests new ones. None for never.
     pub refresh_after: Option<Millis>,
-    /// Time for which all nodes of a document must have run software that supports blocks before its rights become
-    /// final. None for never, zero if no node can return to other software.
-    pub blocks_after: Option<Millis>,
-    /// The time at which this node began to run software of the present level; zero if it never ran any other. Documents
-    /// that began later need not wait for `blocks_after`.
-    pub level_since: WallTime,
+    pub rises: Rises,
     /// The maximum number of keys that a tenant may have here, whatever its own admins allow.
     pub tenant_keys: Option<u64>,
     pub tenant_creators: TenantCreators,
+}
+
+/// The condition under which a node votes for a document's first block, and for blocks that raise its level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Rises {
+    /// Up to level 3 at once, and further when the admins have adopted a level.
+    Alone,
+    /// Only when the admins have adopted a level, so that stored documents stay unchanged until then.
+    WhenAdopted,
+    /// Never. Tests write documents without blocks in this way, as the first release stored them.
+    Never,
 }
 
 /// The principals that may create tenants on a node.

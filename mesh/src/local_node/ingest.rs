@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use keymesh_wire::api::Submitted;
 use keymesh_wire::body::{Body, Scope};
-use keymesh_wire::error::{Code, FULL_QUOTA, WireError};
+use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{BlobHash, DocumentId, PrincipalId, StatementId};
 use keymesh_wire::kinds::Order;
 use keymesh_wire::limits;
@@ -229,7 +229,8 @@ impl LocalNode {
                     Scope::Namespace(id) => format!("namespace {id}"),
                     Scope::Keyring(id) => format!("keyring {id}"),
                 };
-                let what = format!("{place} may hold {quota} keys and has {keys}; {FULL_QUOTA}");
+                let what =
+                    format!("{place} may hold {quota} keys and has {keys}; destroy some, or ask for a higher quota");
                 return Err(WireError::new(Code::NotAuthorised, what).with_reason(Reason::FullQuota));
             }
         }

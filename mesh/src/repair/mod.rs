@@ -2,9 +2,8 @@
 //!
 //! A custodian without a share in its slot automatically asks the others for it until it succeeds. Each helper decides
 //! by its own replica. It only helps a node that is a custodian of the current epoch of that committee, admitted and
-//! placed. It seals to a key that this node made for the attempt, or to the long-term key in the tenant's document if
-//! some of them run an earlier version. No node helps while it is fenced or while custody is suspended. A helper's
-//! contribution is on record before it is sent (I7), and contributions are rate-limited.
+//! placed. It seals to a key that this node made for the attempt. No node helps while it is fenced or while custody is
+//! suspended. A helper's contribution is on record before it is sent (I7), and contributions are rate-limited.
 
 mod helper;
 mod one_time;
@@ -18,12 +17,11 @@ use keymesh_wire::audit::{self, AuditKind, AuditRecord};
 use keymesh_wire::body::EpochRef;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{NodeId, TenantId};
-use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::{BootTime, Millis};
 use rand_core::CryptoRng;
 
-use crate::custody::message::{CustodyMessage, RepairContent, RepairMessage};
+use crate::custody::message::{RepairContent, RepairMessage};
 use crate::custody::slot::Slot;
 use crate::local_node::LocalNode;
 use crate::rate_limit::RateLimit;
@@ -33,11 +31,11 @@ use crate::view::HeldShare;
 use crate::warning::{Misconduct, Warning};
 
 use helper::{Helper, HelperResult};
-use one_time::{HelperKeys, PeerSupport, keys_for};
+use one_time::{HelperKeys, keys_for};
 use session::{Outcome, RepairSession};
 use target::RepairTarget;
 
-pub use one_time::{RecipientKeys, RepairFrame, RepairKey};
+pub use one_time::{RepairFrame, RepairKey};
 
 /// The maximum number of answers to a member's messages about one epoch within [`ANSWER_WINDOW`], because each costs
 /// the custodian curve multiplications.
@@ -52,7 +50,6 @@ pub(crate) struct Repairs {
     sessions: BTreeMap<EpochRef, (TenantId, RepairSession)>,
     /// Answers to members, by epoch.
     answers: RateLimit<(EpochRef, NodeId)>,
-    support: PeerSupport,
     /// This node's one-time keys for repairs in which it is a helper.
     helper_keys: HelperKeys,
 }
@@ -62,12 +59,6 @@ impl Repairs {
     pub(crate) fn next_wake(&self) -> Option<BootTime> {
         let sessions = self.sessions.values().map(|(_, session)| session.next_wake());
         sessions.chain(self.helper_keys.next_wake()).min()
-    }
-
-    /// Records that a peer has disconnected. It cannot help in a repair, so it does not count as supporting one-time
-    /// keys.
-    pub(crate) fn peer_down(&mut self, peer: &NodeId) {
-        self.support.disconnect(peer);
     }
 
     /// Starts to request missing shares, and drops repairs that are no longer needed.
@@ -83,7 +74,7 @@ impl Repairs {
             }
             let Some(target) = repair_target(node, tenant.tenant, sharing) else { continue };
             let identity = node.config.identity.clone();
-            let (session, outcomes) = RepairSession::start(target, &self.support, &identity, cx.now.boot, &mut cx.rng);
+            let (session, outcomes) = RepairSession::start(target, &identity, cx.now.boot, &mut cx.rng);
             self.sessions.insert(sharing, (tenant.tenant, session));
             self.carry_out(node, sharing, outcomes, cx);
         }
@@ -96,7 +87,6 @@ impl Repairs {
         let mut outcomes = Vec::new();
         for (sharing, (_, session)) in &mut self.sessions {
             if cx.now.boot >= session.next_wake() {
-                session.update_support(&self.support);
                 outcomes.push((*sharing, session.tick(&identity, cx.now.boot, &mut cx.rng)));
             }
         }
@@ -105,34 +95,16 @@ impl Repairs {
         }
     }
 
-    /// Tells a peer that this node supports one-time keys in repairs. A peer of an earlier version does not receive it,
-    /// and a peer that reconnects may run an earlier version now.
-    pub(crate) fn greet(&mut self, peer: NodeId, cx: &mut Context<'_>) {
-        self.support.connect(peer);
-        let frame = RepairFrame::default().to_bytes();
-        cx.step.effects.push(Effect::Send { to: peer, channel: Channel::Repair, frame });
-    }
-
-    /// Handles a frame of the protocol for repairs with one-time keys.
-    pub(crate) fn receive_frame(&mut self, node: &mut LocalNode, from: NodeId, frame: &[u8], cx: &mut Context<'_>) {
-        let Ok(frame) = RepairFrame::from_bytes(frame) else {
-            return node.warn_about(from, unreadable(from), cx);
-        };
-        self.support.announce(from);
-        if !frame.envelopes.is_empty() {
-            self.receive(node, from, RecipientKeys::Ephemeral, &frame, cx);
-        }
+    /// Sends an empty frame. Without it, a node of 0.5.0 may ask for a repair with long-term keys.
+    pub(crate) fn greet(&self, peer: NodeId, cx: &mut Context<'_>) {
+        cx.step.effects.push(send(peer, RepairFrame::default()));
     }
 
     /// Handles a step of a repair: an answer to this node, or a request for help.
-    pub(crate) fn receive(
-        &mut self,
-        node: &mut LocalNode,
-        from: NodeId,
-        kind: RecipientKeys,
-        frame: &RepairFrame,
-        cx: &mut Context<'_>,
-    ) {
+    pub(crate) fn receive(&mut self, node: &mut LocalNode, from: NodeId, frame: &[u8], cx: &mut Context<'_>) {
+        let Ok(frame) = RepairFrame::from_bytes(frame) else {
+            return node.warn_about(from, unreadable(from), cx);
+        };
         let Some((first, rest)) = frame.envelopes.split_first() else { return };
         let Ok(message) = Verified::<RepairMessage>::from_bytes(first) else {
             return node.warn_about(from, unreadable(from), cx);
@@ -144,7 +116,7 @@ impl Repairs {
         match &message.content {
             RepairContent::Ask | RepairContent::Choose(_) | RepairContent::Gather(_) => {
                 if message.member == from {
-                    self.help(node, &message, kind, frame, cx);
+                    self.help(node, &message, &frame, cx);
                 }
             }
             RepairContent::Willing
@@ -156,15 +128,14 @@ impl Repairs {
                 // block them. Also limit the number of signatures to verify to the maximum number of members.
                 let counts = node.tenant_state(&message.tenant).is_some_and(|tenant| node.counts(tenant, &from));
                 let Some((_, session)) = self.sessions.get_mut(&message.sharing) else { return };
-                session.update_support(&self.support);
-                if !counts || !session.is_about(kind, &message) || rest.len() > u8::MAX.into() {
+                if !counts || !session.is_about(&message) || rest.len() > u8::MAX.into() {
                     return;
                 }
                 let sharing = message.sharing;
                 let rest = rest.iter().filter_map(|envelope| Verified::from_bytes(envelope).ok());
                 let messages: Vec<_> = std::iter::once(message).chain(rest).collect();
                 let identity = node.config.identity.clone();
-                let outcomes = session.receive(kind, &messages, &frame.keys, &identity, cx.now.boot, &mut cx.rng);
+                let outcomes = session.receive(&messages, &frame.keys, &identity, cx.now.boot, &mut cx.rng);
                 self.carry_out(node, sharing, outcomes, cx);
             }
         }
@@ -175,7 +146,6 @@ impl Repairs {
         &mut self,
         node: &mut LocalNode,
         message: &Verified<RepairMessage>,
-        kind: RecipientKeys,
         frame: &RepairFrame,
         cx: &mut Context<'_>,
     ) {
@@ -191,44 +161,31 @@ impl Repairs {
         if !may || node.is_fenced(&tenant) {
             return;
         }
-        let is_long_term = kind == RecipientKeys::LongTerm;
-        if is_long_term && !self.support.permits_long_term_keys(&member, &node.me, &target) {
-            return;
-        }
-        let long_term = |node: &NodeId| SealingPublic::from_bytes(state.nodes.get(node)?.sealing).ok();
-        let keys: BTreeMap<NodeId, SealingPublic> = match is_long_term {
-            true => target.members.iter().filter_map(|node| Some((*node, long_term(node)?))).collect(),
-            false => keys_for(message, &frame.keys),
-        };
         if !self.answers.allows((sharing, member), MAX_ANSWERS, ANSWER_WINDOW, cx.now.boot) {
             return;
         }
         let identity = node.config.identity.clone();
         let helper = Helper { target: &target, member, attempt, identity: &identity };
-        let mut offered = Vec::new();
+        let (mut keys, mut offered) = (keys_for(message, &frame.keys), Vec::new());
         let (answer, audited) = match &message.content {
             RepairContent::Ask => {
-                if !is_long_term {
-                    let Some(to) = keys_for(message, &frame.keys).remove(&member) else { return };
-                    offered.push(self.helper_keys.offer(message, to, &identity, cx.now.boot, &mut cx.rng));
-                }
+                let Some(to) = keys.remove(&member) else { return };
+                offered.push(self.helper_keys.offer(message, to, &identity, cx.now.boot, &mut cx.rng));
                 (Some(helper.willing()), None)
             }
             RepairContent::Choose(helpers) => {
                 (helper.help(helpers, &held.share, |node| keys.get(node).copied(), &mut cx.rng), None)
             }
-            RepairContent::Gather(helpers) => {
-                match self.gather(&helper, message, kind, helpers, frame, &keys, &mut cx.rng) {
-                    Some(HelperResult::Sigma(answer)) => (Some(answer), Some(helpers.clone())),
-                    Some(HelperResult::Blame(whom, answer)) => {
-                        let what = format!("{whom} sent this helper an invalid contribution to a repair");
-                        let warning = Warning::accusing(whom, Misconduct::FalseRepair, what);
-                        node.warn_about(whom, warning, cx);
-                        (Some(answer), None)
-                    }
-                    None => (None, None),
+            RepairContent::Gather(helpers) => match self.gather(&helper, message, helpers, frame, &mut cx.rng) {
+                Some(HelperResult::Sigma(answer)) => (Some(answer), Some(helpers.clone())),
+                Some(HelperResult::Blame(whom, answer)) => {
+                    let what = format!("{whom} sent this helper an invalid contribution to a repair");
+                    let warning = Warning::accusing(whom, Misconduct::FalseRepair, what);
+                    node.warn_about(whom, warning, cx);
+                    (Some(answer), None)
                 }
-            }
+                None => (None, None),
+            },
             _ => (None, None),
         };
         let Some(answer) = answer else { return };
@@ -238,25 +195,19 @@ impl Repairs {
             (record.tenant, record.asker, record.custodians) = (Some(tenant), Some(member), helpers);
             cx.step.batch.writes.push(Write::Audit(Box::new(record)));
         }
-        cx.step.effects.push(send(member, kind, RepairFrame { envelopes: answer, keys: offered }));
+        cx.step.effects.push(send(member, RepairFrame { envelopes: answer, keys: offered }));
     }
 
     /// Does the last step of a helper, and erases its key for the attempt.
-    #[expect(clippy::too_many_arguments, reason = "a helper with what it was given, and how it is to be opened")]
     fn gather(
         &mut self,
         helper: &Helper<'_>,
         message: &RepairMessage,
-        kind: RecipientKeys,
         helpers: &[NodeId],
         frame: &RepairFrame,
-        long_term: &BTreeMap<NodeId, SealingPublic>,
         rng: &mut impl CryptoRng,
     ) -> Option<HelperResult> {
         let given = &frame.envelopes[1..];
-        if kind == RecipientKeys::LongTerm {
-            return helper.gather(helpers, given, &helper.identity.sealing(), long_term.get(&message.member)?, rng);
-        }
         let (secret, member) = self.helper_keys.get(message)?;
         let gathered = helper.gather(helpers, given, secret, member, rng);
         if gathered.is_some() {
@@ -268,7 +219,7 @@ impl Repairs {
     fn carry_out(&mut self, node: &mut LocalNode, sharing: EpochRef, outcomes: Vec<Outcome>, cx: &mut Context<'_>) {
         for outcome in outcomes {
             match outcome {
-                Outcome::Send(to, kind, frame) => cx.step.effects.push(send(to, kind, frame)),
+                Outcome::Send(to, frame) => cx.step.effects.push(send(to, frame)),
                 Outcome::Keep(share) => {
                     let Some((tenant, _)) = self.sessions.remove(&sharing) else { continue };
                     let EpochRef { root, committee: place, epoch } = sharing;
@@ -313,22 +264,11 @@ fn repair_target(node: &LocalNode, tenant: TenantId, sharing: EpochRef) -> Optio
     let sharings = view.sharings.get(&sharing.root)?.get(usize::from(sharing.committee))?;
     let current = sharings.last().filter(|current| current.epoch == sharing.epoch)?;
     let (members, public) = (current.members.clone(), current.public.clone());
-    let document = node.document_store.document(&tenant.into())?;
-    let committees = &document.tenant()?.roots.get(&sharing.root)?.committees;
-    let faults = committees.get(usize::from(sharing.committee))?.spec.faults;
-    let has_blocks = document.blocks().number() > 0;
-    Some(RepairTarget { mesh: node.config.mesh, tenant, sharing, members, faults, has_blocks, public })
+    Some(RepairTarget { mesh: node.config.mesh, tenant, sharing, members, public })
 }
 
-/// Returns the effect that sends a step of a repair on the channel for this kind of keys.
-fn send(to: NodeId, kind: RecipientKeys, frame: RepairFrame) -> Effect {
-    match kind {
-        RecipientKeys::LongTerm => {
-            let frame = CustodyMessage::Repair(frame.envelopes).to_frame();
-            Effect::Send { to, channel: Channel::Custody, frame }
-        }
-        RecipientKeys::Ephemeral => Effect::Send { to, channel: Channel::Repair, frame: frame.to_bytes() },
-    }
+fn send(to: NodeId, frame: RepairFrame) -> Effect {
+    Effect::Send { to, channel: Channel::Repair, frame: frame.to_bytes() }
 }
 
 fn unreadable(from: NodeId) -> Warning {

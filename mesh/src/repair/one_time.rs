@@ -5,11 +5,10 @@
 //! long erased. So the member and each helper make a key for one attempt, sign it, and erase it when the attempt is
 //! over.
 //!
-//! These frames have their own protocol (`/keymesh/repair/1`). The steps are the same as on the custody channel, plus
-//! signed keys: the member's key in its request, each helper's key in its answer, and the keys of all chosen helpers in
-//! the member's choice. Nodes up to commit cbd1a4e only know the steps without keys: see [`RecipientKeys`].
+//! These frames have their own protocol (`/keymesh/repair/1`). They carry the signed keys: the member's key in its request, each
+//! helper's key in its answer, and the keys of all chosen helpers in the member's choice.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use keymesh_wire::body::EpochRef;
 use keymesh_wire::codec::{self, CodecError};
@@ -24,7 +23,6 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use rand_core::CryptoRng;
 
-use super::target::RepairTarget;
 use crate::custody::message::RepairMessage;
 
 /// The longest duration of one attempt to repair a share.
@@ -32,17 +30,7 @@ pub(super) const LONGEST: Millis = Millis::seconds(30);
 /// The maximum time that a helper keeps its key for an attempt: the maximum duration of all its steps.
 const KEY_LIFETIME: Millis = Millis(3 * LONGEST.0);
 
-/// The kind of keys that the secrets of a repair are sealed to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RecipientKeys {
-    /// The nodes' long-term keys, as signed in the tenant's document. For custodians that support nothing else.
-    LongTerm,
-    /// Keys made for a single attempt.
-    Ephemeral,
-}
-
-/// One step of a repair in transit: envelopes of [`RepairMessage`]s, and of [`RepairKey`]s if one-time keys are used.
-/// An empty frame tells a peer that the sender supports this protocol.
+/// One step of a repair in transit: envelopes of [`RepairMessage`]s, and of [`RepairKey`]s.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct RepairFrame {
     /// The messages, the sender's own first.
@@ -175,51 +163,5 @@ impl HelperKeys {
     /// Returns the time at which the first key must be erased.
     pub fn next_wake(&self) -> Option<BootTime> {
         self.0.values().map(|kept| kept.since.plus(KEY_LIFETIME)).min()
-    }
-}
-
-/// The peers' support for one-time keys, as far as this node knows.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PeerSupport {
-    /// Peers that announced their support.
-    announced: BTreeSet<NodeId>,
-    /// Connected peers that did not. They may run an earlier version.
-    silent: BTreeSet<NodeId>,
-}
-
-impl PeerSupport {
-    /// Records that a peer has connected. It may run an earlier version than before.
-    pub fn connect(&mut self, peer: NodeId) {
-        self.announced.remove(&peer);
-        self.silent.insert(peer);
-    }
-
-    /// Records that a peer has disconnected.
-    pub fn disconnect(&mut self, peer: &NodeId) {
-        self.announced.remove(peer);
-        self.silent.remove(peer);
-    }
-
-    /// Records that a peer announced its support.
-    pub fn announce(&mut self, peer: NodeId) {
-        self.silent.remove(&peer);
-        self.announced.insert(peer);
-    }
-
-    /// Returns true if a member can get its share back with one-time keys, because enough other custodians support them.
-    /// If one of the others runs an earlier version, f more have to, because the dishonest ones may only say so. Otherwise
-    /// all honest custodians support them.
-    pub fn is_enough(&self, member: &NodeId, me: &NodeId, target: &RepairTarget) -> bool {
-        let others = || target.members.iter().filter(|other| *other != member);
-        let supporting = others().filter(|other| *other == me || self.announced.contains(*other)).count();
-        let has_earlier = others().any(|other| self.silent.contains(other));
-        let quorum = target.quorum();
-        supporting >= if has_earlier { quorum.to_open_safely() } else { quorum.to_open() }
-    }
-
-    /// Returns true if a custodian may help a member with long-term keys. It must not if one-time keys work. In a document
-    /// with blocks, all nodes have them, whatever a member claims.
-    pub fn permits_long_term_keys(&self, member: &NodeId, me: &NodeId, target: &RepairTarget) -> bool {
-        !target.has_blocks && (!self.announced.contains(member) || !self.is_enough(member, me, target))
     }
 }

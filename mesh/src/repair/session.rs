@@ -10,8 +10,7 @@
 //! The member drives the repair without a command from an admin. A helper keeps nothing between its steps, because its
 //! own summand comes back to it, sealed to itself. Every message is signed by its sender and bound to mesh, tenant,
 //! root, committee, epoch, member, attempt and helpers, so messages of one repair cannot be used in another. Deltas and
-//! sigmas are sealed to one node each, with a key made for this attempt ([`super::one_time`]). For custodians of earlier
-//! versions, the key is the one signed in the tenant's document ([`RecipientKeys`]).
+//! sigmas are sealed to one node each, with a key made for this attempt ([`super::one_time`]).
 //!
 //! Guarantees: the member keeps a share only if it matches its index in the public half of the epoch. A helper whose
 //! contribution is provably false is named, and left out while there are t others. Only the recipient of a delta can
@@ -37,7 +36,7 @@ use keymesh_wire::time::{BootTime, Millis};
 use minicbor::bytes::ByteVec;
 use rand_core::CryptoRng;
 
-use super::one_time::{LONGEST, PeerSupport, RecipientKeys, RepairFrame, RepairKey, keys_for};
+use super::one_time::{LONGEST, RepairFrame, RepairKey, keys_for};
 use super::target::{RepairTarget, sigma_info};
 use crate::custody::message::{RepairContent, RepairMessage};
 use crate::warning::{Misconduct, Warning};
@@ -51,8 +50,8 @@ const MIN_WAIT: Millis = Millis(150);
 /// An action that a repair requires.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Send a step to a node. With one-time keys, it uses their own protocol.
-    Send(NodeId, RecipientKeys, RepairFrame),
+    /// Send a step to a node.
+    Send(NodeId, RepairFrame),
     /// Keep this share. The repair is over.
     Keep(KeyShare<Ristretto>),
     /// Show operators a warning about a node.
@@ -87,12 +86,10 @@ pub struct RepairSession {
     target: RepairTarget,
     me: NodeId,
     attempt: RequestId,
-    attempts: u32,
-    /// This node's key for the attempt, or None with long-term keys.
-    secret: Option<SealingSecret>,
+    /// This node's key for the attempt.
+    secret: SealingSecret,
     /// The signed keys of custodians that offered help.
     keys: BTreeMap<NodeId, ByteVec>,
-    support: PeerSupport,
     phase: Phase,
     pause: Millis,
     choose_at: BootTime,
@@ -114,7 +111,6 @@ impl RepairSession {
     /// Starts to request the share of the node with this identity.
     pub fn start(
         target: RepairTarget,
-        support: &PeerSupport,
         identity: &Identity,
         now: BootTime,
         rng: &mut impl CryptoRng,
@@ -123,10 +119,8 @@ impl RepairSession {
             target,
             me: identity.principal(),
             attempt: RequestId::from_bytes([0; 16]),
-            attempts: 0,
-            secret: None,
+            secret: SealingSecret::random(rng),
             keys: BTreeMap::new(),
-            support: support.clone(),
             phase: Phase::Resting,
             pause: FIRST_ATTEMPT,
             choose_at: now,
@@ -138,25 +132,12 @@ impl RepairSession {
         (session, outcomes)
     }
 
-    /// Updates what is known about the peers' support for one-time keys.
-    pub fn update_support(&mut self, support: &PeerSupport) {
-        if self.support != *support {
-            self.support.clone_from(support);
-        }
-    }
-
-    /// Returns true if a message belongs to the current attempt, comes from another custodian, and uses the same kind
-    /// of keys.
-    pub fn is_about(&self, kind: RecipientKeys, message: &RepairMessage) -> bool {
-        kind == self.key_kind()
-            && (message.attempt, message.member) == (self.attempt, self.me)
+    /// Returns true if a message belongs to the current attempt, and comes from another custodian.
+    pub fn is_about(&self, message: &RepairMessage) -> bool {
+        (message.attempt, message.member) == (self.attempt, self.me)
             && (message.tenant, message.sharing) == (self.target.tenant, self.target.sharing)
             && message.author != self.me
             && self.target.members.contains(&message.author)
-    }
-
-    fn key_kind(&self) -> RecipientKeys {
-        if self.secret.is_some() { RecipientKeys::Ephemeral } else { RecipientKeys::LongTerm }
     }
 
     /// Returns the time at which [`RepairSession::tick`] has work to do.
@@ -191,7 +172,6 @@ impl RepairSession {
     /// Handles a node's answer, starting with its own message, and the keys sent with it.
     pub fn receive(
         &mut self,
-        kind: RecipientKeys,
         messages: &[Verified<RepairMessage>],
         keys: &[ByteVec],
         identity: &Identity,
@@ -200,18 +180,16 @@ impl RepairSession {
     ) -> Vec<Outcome> {
         let Some(first) = messages.first() else { return Vec::new() };
         let from = first.author;
-        if !messages.iter().all(|message| message.author == from && self.is_about(kind, message)) {
+        if !messages.iter().all(|message| message.author == from && self.is_about(message)) {
             return Vec::new();
         }
         match &first.content {
             RepairContent::Willing => {
                 let Phase::Asking(willing) = &mut self.phase else { return Vec::new() };
-                if kind == RecipientKeys::Ephemeral {
-                    let Some(key) = keys.first().filter(|_| keys_for(first, keys).contains_key(&from)) else {
-                        return Vec::new();
-                    };
-                    self.keys.insert(from, key.clone());
-                }
+                let Some(key) = keys.first().filter(|_| keys_for(first, keys).contains_key(&from)) else {
+                    return Vec::new();
+                };
+                self.keys.insert(from, key.clone());
                 willing.insert(from);
                 self.choose(identity, now, rng)
             }
@@ -232,21 +210,15 @@ impl RepairSession {
         let mut attempt = [0; 16];
         rng.fill_bytes(&mut attempt);
         self.attempt = RequestId::from_bytes(attempt);
-        // If too few others are known to support one-time keys, they may be away or run an earlier version. So
-        // alternate between both kinds of keys.
-        let is_one_time = self.attempts.is_multiple_of(2)
-            || self.target.has_blocks
-            || self.support.is_enough(&self.me, &self.me, &self.target);
-        self.attempts = self.attempts.wrapping_add(1);
-        self.secret = is_one_time.then(|| SealingSecret::random(rng));
+        self.secret = SealingSecret::random(rng);
         self.keys.clear();
         self.phase = Phase::Asking(BTreeSet::new());
         self.ends = now.plus(self.pause);
         self.choose_at = now.plus(MIN_WAIT.max(Millis(self.pause.0 / 4)));
         let message = self.target.envelope(self.me, self.attempt, RepairContent::Ask, identity);
-        let keys = self.secret.iter().map(|secret| RepairKey::sign(&message, secret, identity)).collect();
+        let keys = vec![RepairKey::sign(&message, &self.secret, identity)];
         let frame = RepairFrame { envelopes: vec![ByteVec::from(message.bytes().to_vec())], keys };
-        self.others().map(|to| Outcome::Send(to, self.key_kind(), frame.clone())).collect()
+        self.others().map(|to| Outcome::Send(to, frame.clone())).collect()
     }
 
     /// Chooses helpers, once all others have offered help, or enough have and the waiting time is over.
@@ -268,7 +240,7 @@ impl RepairSession {
         let envelopes = vec![self.envelope(RepairContent::Choose(helpers.clone()), identity)];
         let keys = helpers.iter().filter_map(|helper| self.keys.get(helper)).cloned().collect();
         let frame = RepairFrame { envelopes, keys };
-        let outcomes = helpers.iter().map(|to| Outcome::Send(*to, self.key_kind(), frame.clone())).collect();
+        let outcomes = helpers.iter().map(|to| Outcome::Send(*to, frame.clone())).collect();
         self.ends = now.plus(self.pause);
         self.phase = Phase::Chosen { repair, helpers, helps: BTreeMap::new() };
         outcomes
@@ -320,11 +292,10 @@ impl RepairSession {
         };
         let first = self.envelope(RepairContent::Gather(helpers.clone()), identity);
         let envelopes: Vec<ByteVec> = helps.values().map(|help| help.envelope.clone()).collect();
-        let kind = self.key_kind();
         let outcomes = helpers.iter().map(|to| {
             let deltas = helps.values_mut().filter_map(|help| help.deltas.remove(to));
             let all = std::iter::once(first.clone()).chain(envelopes.iter().cloned()).chain(deltas);
-            Outcome::Send(*to, kind, RepairFrame { envelopes: all.collect(), keys: Vec::new() })
+            Outcome::Send(*to, RepairFrame { envelopes: all.collect(), keys: Vec::new() })
         });
         let outcomes = outcomes.collect();
         let commitments = helps.into_values().map(|help| help.commitment).collect();
@@ -346,10 +317,7 @@ impl RepairSession {
             return Vec::new();
         }
         let info = sigma_info(repair.session(), &from, &self.me);
-        let opened = match &self.secret {
-            Some(secret) => sealing::open_with(secret, &info, &[], sealed).ok(),
-            None => sealing::open_with(&identity.sealing(), &info, &[], sealed).ok(),
-        };
+        let opened = sealing::open_with(&self.secret, &info, &[], sealed).ok();
         let sigma = opened.and_then(|opened| Sigma::<Ristretto>::from_exposed(opened.expose_secret()).ok());
         let index = self.target.index_of(&from);
         let sigma = sigma.filter(|sigma| Some(sigma.from()) == index && sigma.session() == repair.session());

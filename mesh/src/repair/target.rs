@@ -6,7 +6,6 @@ use keymesh_wire::body::EpochRef;
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{MeshId, NodeId, RequestId, TenantId};
-use keymesh_wire::quorum::Quorum;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 
@@ -20,10 +19,6 @@ pub struct RepairTarget {
     pub sharing: EpochRef,
     /// Its custodians, in the order of their shares.
     pub members: Vec<NodeId>,
-    /// The number of custodians that may be dishonest.
-    pub faults: u8,
-    /// True if the document has blocks. Then no custodian runs 0.1.0, which supports only long-term keys.
-    pub has_blocks: bool,
     pub public: RootPublic<Ristretto>,
 }
 
@@ -39,10 +34,6 @@ impl RepairTarget {
 
     pub(super) fn threshold(&self) -> usize {
         self.public.threshold().t().into()
-    }
-
-    pub(super) fn quorum(&self) -> Quorum {
-        Quorum { members: self.members.len(), threshold: self.threshold(), faults: self.faults.into() }
     }
 
     /// Prepares one attempt with these helpers. Returns None if they cannot help this member.

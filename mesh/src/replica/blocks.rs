@@ -7,30 +7,29 @@
 //! Voters do not trust the leader. They refuse a block that is not due, that has a false time, or that leaves out what
 //! they have held for a while. After some seconds, the next voter leads.
 //!
-//! **Levels.** The first block, and one that raises the document's level, are made only after all nodes of the document
-//! have run software that supports them for some time ([`super::ReplicaConfig::blocks_after`]). Until then, an operator
-//! can return a node to an earlier release. Documents that began after the upgrade, and levels that the admins adopted,
-//! need no such time. Each voter decides for itself, so a quorum of them must agree. A first block must contain
-//! everything that a voter knows, because statements outside of it are evaluated by the rights that it makes final.
+//! **Levels.** The first block, and one that raises the document's level, wait while a node of the document announces a
+//! lower level. A node that is down does not prevent a rise to [`BASE_LEVEL`], because every supported version has that.
+//! Each voter decides for itself, so a quorum of them must agree. A first block must contain everything that a voter knows,
+//! because statements outside of it are evaluated by the rights that it makes final.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::api::FinalityConditions;
 use keymesh_wire::body::{BlockMessage, BlockStatement, Body, CommitteeSpec};
 use keymesh_wire::ids::{DocumentId, NodeId, StatementId};
-use keymesh_wire::suite::{LEVEL, Level};
+use keymesh_wire::suite::{BASE_LEVEL, LEVEL, Level};
 use keymesh_wire::time::{BootTime, Millis, Now, WallTime};
 
 use super::announcement::Announcement;
 use crate::agreement::{Agreement, Ballot};
 use crate::custody::ballots::BallotTimer;
-use crate::local_node::LocalNode;
+use crate::local_node::{LocalNode, Rises};
 use crate::mutant::{self, Mutant};
 use crate::state::authority::{EVERY_DOCUMENT, Rule};
 use crate::state::{Document, TenantState};
 use crate::step::{Channel, Context, Effect};
 
-/// The first level of software that supports blocks, in tenants with a root.
+/// The first level with blocks, in tenants with a root.
 const KNOWS_BLOCKS: Level = Level(2);
 /// Minimum time between two blocks of a document.
 const MIN_INTERVAL: Millis = Millis(100);
@@ -46,7 +45,7 @@ const FULL_BLOCK: usize = 1024;
 const IN_FLIGHT: Millis = Millis::seconds(60);
 /// Time after which a voter refuses a block that leaves out a change or a restriction that it holds.
 const OMISSION_TOLERANCE: Millis = Millis::seconds(5);
-/// Time after which a node of a new document that was never reached does not delay its first block.
+/// Time after which a node that was never reached does not delay the first block.
 const SILENT_NODE_TIMEOUT: Millis = Millis::seconds(10);
 /// Number of blocks of one document within [`FAST_WINDOW`] that are made at once. Each block costs every node some
 /// kilobytes, and anyone with a role can make blocks urgent.
@@ -89,13 +88,11 @@ impl BlockSession {
 /// The number of blocks of a document since a time.
 type Recent = (u32, BootTime);
 
-/// The levels of peers, each with the time since when it is known.
-type Levels = BTreeMap<NodeId, (Level, BootTime)>;
-
 /// The blocks that this node helps to make.
 #[derive(Debug)]
 pub(crate) struct Blocks {
-    levels: Levels,
+    /// The levels that peers announced.
+    levels: BTreeMap<NodeId, Level>,
     sessions: BTreeMap<DocumentId, BlockSession>,
     recent: BTreeMap<DocumentId, Recent>,
     started: BootTime,
@@ -107,13 +104,9 @@ impl Blocks {
     }
 
     /// Records the level that a peer announced.
-    pub(crate) fn on_peer_level(&mut self, node: &mut LocalNode, peer: NodeId, level: Level, now: BootTime) {
-        let known = self.levels.entry(peer).or_insert((level, now));
-        // After a change, the peer must run the new level for the full time again.
-        if known.0 != level {
-            *known = (level, now);
-        }
-        if node.config.blocks_after.is_some() {
+    pub(crate) fn on_peer_level(&mut self, node: &mut LocalNode, peer: NodeId, level: Level) {
+        self.levels.insert(peer, level);
+        if node.config.rises != Rises::Never {
             node.refolded.extend(node.document_store.all().map(Document::id));
         }
     }
@@ -216,21 +209,22 @@ impl Blocks {
 
     /// Returns the conditions under which this node agrees to a block that needs software of this level.
     fn readiness(&self, node: &LocalNode, document: &Document, level: Level) -> Readiness {
-        let Some(after) = node.config.blocks_after else { return Readiness::Never };
-        let began = document.graph().entries()[0].statement.time();
-        let is_new = began >= node.config.level_since;
+        let is_adopted = document.authority().adopted_level() > EVERY_DOCUMENT;
+        if node.config.rises == Rises::Never || node.config.rises == Rises::WhenAdopted && !is_adopted {
+            return Readiness::Never;
+        }
         let learned = self.sessions.get(&document.id()).map_or(node.last_step.boot, |session| session.since);
         let (mut since, mut missing) = (self.started, Vec::new());
         for other in document.state().serving_nodes().into_iter().filter(|other| *other != node.me) {
             match self.levels.get(&other) {
-                Some((known, at)) if *known >= level => since = since.max(*at),
-                None if is_new => since = since.max(learned.plus(SILENT_NODE_TIMEOUT)),
+                Some(known) if *known >= level => {}
+                None if level <= BASE_LEVEL && document.blocks().number() > 0 => {}
+                // It may have statements that belong into the first block.
+                None if level <= BASE_LEVEL => since = learned.plus(SILENT_NODE_TIMEOUT),
                 Some(_) | None => missing.push(other),
             }
         }
-        // What admins adopted needs no time in which nodes can return to an earlier release.
-        let after = if is_new || level > EVERY_DOCUMENT { Millis(0) } else { after };
-        if missing.is_empty() { Readiness::At(since.plus(after)) } else { Readiness::Missing(missing) }
+        if missing.is_empty() { Readiness::At(since) } else { Readiness::Missing(missing) }
     }
 
     /// Returns the time from which on this node agrees to such a block, unless it waits for other nodes.

@@ -50,7 +50,7 @@ use erasure::Erasures;
 use witness::Witness;
 
 pub use crate::local_node::{
-    DocumentStore, InsertOutcome, Limit, LimitStatus, ReplicaConfig, TenantCreators, TenantLimits,
+    DocumentStore, InsertOutcome, Limit, LimitStatus, ReplicaConfig, Rises, TenantCreators, TenantLimits,
 };
 pub use crate::step::{Batch, Cause, Channel, Durable, Effect, Input, PendingEffects, ReplyTo, Step, Write};
 pub use restore::{RestoreError, Stored};
@@ -142,9 +142,8 @@ impl Replica {
             }
             Input::PeerDown(peer) => {
                 self.node.gossip.peer_down(peer);
-                self.repairs.peer_down(&peer);
             }
-            Input::Repair { from, frame } => self.repairs.receive_frame(&mut self.node, from, &frame, cx),
+            Input::Repair { from, frame } => self.repairs.receive(&mut self.node, from, &frame, cx),
             Input::Spread { from, frame } => {
                 if let Some(announcement) = Announcement::from_frame(&frame) {
                     self.blocks.on_announcement(&self.node, from, announcement, cx.now.boot);
@@ -172,7 +171,7 @@ impl Replica {
             Input::ReportFork { tenant, fork } => self.node.report_fork(tenant, *fork, cx),
             Input::ServeHardware { tenant, term } => self.node.serve_hardware(tenant, term, cx),
             Input::CiphertextLost { document, hash } => self.node.document_store.lose_blob(document, hash),
-            Input::Level { peer, level } => self.blocks.on_peer_level(&mut self.node, peer, level, cx.now.boot),
+            Input::Level { peer, level } => self.blocks.on_peer_level(&mut self.node, peer, level),
             Input::IssuerKeys(keys) => self.node.views.set_issuer_keys(keys),
             Input::Tick => self.tick(cx),
         }

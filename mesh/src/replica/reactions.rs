@@ -10,7 +10,6 @@ use crate::custody::message::CustodyMessage;
 use crate::gossip::Inventory as _;
 use crate::local_node::LocalNode;
 use crate::recovery::deal_to_holders;
-use crate::repair::{RecipientKeys, RepairFrame};
 use crate::state::{DocumentState, TenantState};
 use crate::step::{Context, Effect, Write};
 
@@ -132,13 +131,10 @@ impl Replica {
                     node.refolded.insert(tenant.into());
                 }
             }
-            CustodyMessage::Repair(envelopes) => {
-                let frame = RepairFrame { envelopes, keys: Vec::new() };
-                self.repairs.receive(node, from, RecipientKeys::LongTerm, &frame, cx);
-            }
             CustodyMessage::SecretsAsk(of, key) => self.editions.answer(node, from, of, &key, cx),
             CustodyMessage::Secrets(of, sealed) => self.editions.receive(node, from, of, &sealed, cx),
             CustodyMessage::Hello(_)
+            | CustodyMessage::Repair(_)
             | CustodyMessage::LeaseAsk(..)
             | CustodyMessage::QuorumAsk(..)
             | CustodyMessage::EnrolAsk(_)

@@ -398,10 +398,6 @@ pub struct Blob {
     pub bytes: Vec<u8>,
 }
 
-/// Part of those [warnings](Status::warnings) after which stopping the node would lose data. Released programs
-/// look for it.
-pub const DO_NOT_STOP: &str = "do not stop it";
-
 /// A node's status and its view of the mesh.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Status {
@@ -425,9 +421,8 @@ pub struct Status {
     pub audit_sequence: u64,
     /// Problems that an operator should check.
     pub warnings: Vec<String>,
-    /// The conditions that need attention. Nodes of earlier versions return none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub conditions: Option<Vec<ConditionStatus>>,
+    /// The conditions that need attention.
+    pub conditions: Vec<ConditionStatus>,
 }
 
 /// A condition that needs attention, without names from tenants, because every client can read a node's status.
@@ -545,8 +540,6 @@ pub struct LeaseStatus {
 }
 
 /// Selects audit records. A record must match every field that is set.
-///
-/// Nodes of version 0.1.0 know only `tenant`, `instance` and `after`, and reject other fields as malformed.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AuditQuery {
@@ -606,12 +599,6 @@ impl AuditQuery {
             && fits(&self.client, &record.client)
             && self.since.is_none_or(|since| record.time >= since)
             && self.until.is_none_or(|until| record.time < until)
-    }
-
-    /// Returns the part of the query that nodes of version 0.1.0 understand. Their response contains all matching
-    /// records and others.
-    pub fn for_older_nodes(&self) -> Self {
-        Self { tenant: self.tenant, instance: self.instance.clone(), after: self.after, ..Self::default() }
     }
 }
 

@@ -30,8 +30,6 @@ use crate::receipt::{Fork, NewHistory};
 use crate::suite::Level;
 use crate::time::{Millis, WallTime};
 
-#[doc(hidden)]
-pub use crate::released::body::*;
 pub use accusation::{AccusationError, Contribution, CustodianAccusation, PartialClaim};
 pub use block::{BlockMessage, BlockStatement};
 pub use change::{ChangeProposal, Step, Target};

@@ -8,7 +8,7 @@
 use serde_json::Value;
 
 use crate::carried::CarriedText;
-use crate::text::{self, from_base64};
+use crate::text::from_base64;
 
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 0x02;
@@ -27,9 +27,6 @@ const END: &str = "-----END";
 pub enum CertificatesError {
     #[error("the file is empty")]
     Empty,
-    /// A file of another type, as described by [`text::describe_other_file_type`].
-    #[error("the file is {0}")]
-    Foreign(&'static str),
     /// A key store protected by a passphrase.
     #[error("the file is a PKCS#12 key store; `openssl pkcs12 -in FILE -nokeys` prints its certificates")]
     KeyStore,
@@ -54,9 +51,6 @@ pub enum CertificatesError {
 pub fn read(file: &[u8]) -> Result<Vec<Vec<u8>>, CertificatesError> {
     if file.trim_ascii().is_empty() {
         return Err(CertificatesError::Empty);
-    }
-    if let Some(other) = text::describe_other_file_type(file) {
-        return Err(CertificatesError::Foreign(other));
     }
     let Ok(carried) = CarriedText::decode(file) else { return in_der(file) };
     let text = carried.expose_str();

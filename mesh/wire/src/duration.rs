@@ -6,8 +6,6 @@
 
 use std::str::FromStr;
 
-#[doc(hidden)]
-pub use crate::released::duration::*;
 use crate::text::trim_copied;
 use crate::time::Millis;
 

@@ -33,8 +33,6 @@ use crate::gateway::LoginTerms;
 use crate::ids::{BlobHash, KeyId, KeyringId, MeshId, NamespaceId, NodeId, PrincipalId, RootId, StatementId, TenantId};
 use crate::masks::Masks;
 use crate::receipt::DetectedFork;
-#[doc(hidden)]
-pub use crate::released::entries::*;
 use crate::suite::Level;
 use crate::time::WallTime;
 
@@ -443,15 +441,6 @@ pub struct Clients {
     /// The trusted issuers that their rules name.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub issuers: Vec<Issuer>,
-}
-
-impl Clients {
-    /// Leaves out the clients that a gateway of this level cannot read, so that it still serves the others.
-    #[must_use]
-    pub fn for_level(mut self, level: Level) -> Self {
-        self.clients.retain(|entry| entry.client.login().is_none() || level >= Level(5));
-        self
-    }
 }
 
 /// A registered client of gateways.

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::reason::{self, Reason, texts};
+use crate::reason::{self, Reason};
 use crate::time::Millis;
 
 /// Stable error codes. New codes may be added; existing ones are never removed.
@@ -98,13 +98,8 @@ impl Code {
     }
 }
 
-/// The start of the error message if a release needs only approvals. Released clients recognise it by this text,
-/// so it never changes. Others use [`WireError::cause`].
+/// The start of the error message if a release needs only approvals. Programs use [`WireError::cause`].
 pub const AWAITS_APPROVAL: &str = "people have to approve this release first";
-
-/// The end of the error message if a new key would exceed a quota. Released gateways recognise it by this text, so it
-/// never changes. Others use [`WireError::cause`].
-pub const FULL_QUOTA: &str = "destroy some, or ask for a higher quota";
 
 /// An error that is sent over the network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -142,7 +137,7 @@ impl WireError {
 
     /// Returns the reason, if the node gave one.
     pub fn cause(&self) -> Option<Reason> {
-        self.reason_code.or_else(|| texts::of_error(self.code, &self.message))
+        self.reason_code
     }
 
     /// Adds the time after which the client should retry.

@@ -44,7 +44,6 @@ pub mod printable;
 pub mod quorum;
 pub mod reason;
 pub mod receipt;
-mod released;
 pub mod request;
 pub mod rfc3339;
 pub mod right;
@@ -60,6 +59,3 @@ pub mod time;
 pub mod token;
 pub mod toml_file;
 pub mod tpm;
-
-#[doc(hidden)]
-pub use released::root::*;

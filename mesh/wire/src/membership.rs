@@ -20,8 +20,6 @@ use crate::addresses::{self, AddressRecord};
 use crate::body::{Body, MeshGenesis, NodeCard};
 use crate::ids::{MeshId, NodeId, PrincipalId, StatementId};
 use crate::limits;
-#[doc(hidden)]
-pub use crate::released::membership::*;
 use crate::statement::{CheckedStatement, StatementError};
 use crate::text;
 use crate::time::WallTime;

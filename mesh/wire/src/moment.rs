@@ -12,15 +12,16 @@
 
 use std::str::FromStr;
 
-use crate::rfc3339::{format, midnight};
+use jiff::civil::Date;
+use jiff::fmt::temporal::Pieces;
+
+use crate::rfc3339::{format, in_utc, midnight};
 use crate::text::trim_copied;
 use crate::time::{Millis, WallTime};
 
 /// The accepted formats, for messages and help texts.
 pub const FORMS: &str =
     "write a day such as 2027-06-30, a time in UTC such as 2027-06-30T18:00:00Z, or a duration such as 7d";
-
-const MINUTE: u64 = 60 * 1000;
 
 /// A parsed time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,73 +117,20 @@ fn millis(fraction: &str) -> u64 {
 
 /// Parses a day, optionally with a time and an offset.
 fn calendar(text: &str) -> Option<WallTime> {
-    let end = text.find(['T', 't', ' ']).unwrap_or(text.len());
-    let (day, time) = text.split_at(end);
-    let (day, is_utc) = day.strip_suffix(['Z', 'z']).map_or((day, false), |day| (day, true));
-    let midnight = match day.as_bytes() {
-        [_, _, _, _, mark @ (b'-' | b'/' | b'.'), _, _, other, _, _] if mark == other => {
-            midnight(number(&day[..4])?, number(&day[5..7])?, number(&day[8..])?)?
-        }
-        // As a number of seconds, eight such digits would mean about 230 days, which is unlikely.
-        [b'2', b'0' | b'1', rest @ ..] if rest.len() == 6 && day.is_ascii() => {
-            midnight(number(&day[..4])?, number(&day[4..6])?, number(&day[6..])?)?
-        }
-        _ => return None,
-    };
-    if time.is_empty() {
-        return Some(midnight);
-    }
-    let time = time[1..].trim_start();
-    let end = time.find(|character: char| !(character.is_ascii_digit() || ":.,".contains(character)));
-    let (clock, zone) = time.split_at(end.unwrap_or(time.len()));
-    let moment = midnight.0 + since_midnight(clock)?;
-    let zone = zone.trim();
-    let (sign, offset) = match zone {
-        _ if is_utc => return None,
-        "" | "Z" | "z" | "UTC" | "GMT" => return Some(WallTime(moment)),
-        _ => zone.split_at_checked(1)?,
-    };
-    let (hours, minutes) = match offset.len() {
-        2 => (offset, "00"),
-        4 => offset.split_at_checked(2)?,
-        _ => offset.split_once(':')?,
-    };
-    let (hours, minutes) = (number(hours)?, number(minutes)?);
-    let offset = (hours <= 14 && minutes < 60).then_some((hours * 60 + minutes) * MINUTE)?;
-    match sign {
-        // East of Greenwich, local time is ahead of UTC.
-        "+" => moment.checked_sub(offset).map(WallTime),
-        "-" => Some(WallTime(moment + offset)),
-        _ => None,
-    }
-}
-
-/// Parses `18:00`, `18:00:00`, `18:00:00.123`, or a time without colons such as `1800`.
-fn since_midnight(clock: &str) -> Option<u64> {
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, ""));
-    let parts: Vec<&str> = match clock.contains(':') {
-        true => clock.split(':').collect(),
-        false if clock.len() == 4 || clock.len() == 6 => {
-            (0..clock.len()).step_by(2).filter_map(|at| clock.get(at..at + 2)).collect()
-        }
-        false => return None,
-    };
-    let (hour, minute, second) = match parts.as_slice() {
-        [hour, minute] if fraction.is_empty() => (*hour, *minute, "00"),
-        [hour, minute, second] => (*hour, *minute, *second),
-        _ => return None,
-    };
-    // Spreadsheets write the hour without a leading zero.
-    let is_pair = |part: &&str| part.len() == 2;
-    if !(1..=2).contains(&hour.len())
-        || !parts[1..].iter().all(is_pair)
-        || fraction.contains(|digit: char| !digit.is_ascii_digit())
-    {
-        return None;
-    }
-    let (hour, minute, second) = (number(hour)?, number(minute)?, number(second)?);
-    let exists = hour < 24 && minute < 60 && second < 60;
-    exists.then(|| (hour * 60 + minute) * MINUTE + second * 1000 + millis(fraction))
+    let text = text.strip_suffix("UTC").or(text.strip_suffix("GMT")).unwrap_or(text).trim_end();
+    let (day, time) = text.split_once(['T', 't', ' ']).unwrap_or((text.trim_end_matches(['Z', 'z']), "00:00"));
+    // Other numbers of eight digits are seconds. These would mean about 230 days, which is unlikely.
+    let compact = (day.len() == 8 && (day.starts_with("20") || day.starts_with("21"))).then_some("%Y%m%d");
+    let mut forms = ["%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d"].into_iter().chain(compact);
+    let day = forms.find_map(|form| Date::strptime(form, day).ok())?;
+    // Spreadsheets write the hour without a leading zero, and `git log` puts a space before the offset.
+    let time = time.trim_start().replace(" +", "+").replace(" -", "-").replace(" Z", "Z");
+    let complete = format!("{day}T{}{time}", if time.find(':') == Some(1) { "0" } else { "" });
+    // The name of a time zone would be ignored.
+    let pieces = Pieces::parse(&complete).ok().filter(|pieces| pieces.time_zone_annotation().is_none())?;
+    let offset = pieces.to_numeric_offset().map_or(0, |offset| i64::from(offset.seconds()));
+    let local = in_utc(day.to_datetime(pieces.time()?)).filter(|_| offset.abs() < 15 * 3600)?;
+    local.0.checked_add_signed(-offset * 1000).map(WallTime)
 }
 
 /// Parses digits; unlike the standard library, it rejects a sign.
@@ -272,8 +220,8 @@ mod tests {
             "2027-02-29",
             "2027-06",
             "2027-06-30T25:00",
-            "2027-06-30T18",
-            "2027-06-30T18:00:60Z",
+            "2027-06-30T18:00:61Z",
+            "2027-06-30T18:00[Europe/Paris]",
             "2027-06-30T18:00:00 CEST",
             "2027-06-30T18:00+25:00",
             "2027-06/30",

@@ -15,8 +15,6 @@ use sha2::{Digest, Sha256};
 use crate::codec;
 use crate::envelope::{EnvelopeError, Signable, Verified};
 use crate::ids::{BlobHash, KeyId, PrincipalId, StatementId, TenantId};
-#[doc(hidden)]
-pub use crate::released::receipt::*;
 use crate::request::{QuorumRequest, Receipt};
 use crate::suite::Suite;
 use crate::time::{Millis, WallTime};

@@ -3,9 +3,12 @@
 //! The parser rejects fractions, offsets, lower-case letters and leap seconds instead of guessing. It supports the
 //! years 1970 to 9999. [`crate::moment`] parses user input.
 
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime, datetime};
+
 use crate::time::WallTime;
 
-const MS_PER_DAY: u64 = 86_400_000;
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// Parses a time. Returns `None` if the text is not exactly `YYYY-MM-DDThh:mm:ssZ` with a valid date and time.
 pub fn parse(text: &str) -> Option<WallTime> {
@@ -29,49 +32,18 @@ pub fn parse(text: &str) -> Option<WallTime> {
 
 /// Returns the first millisecond of a day in UTC, or `None` if the day does not exist or is not between 1970 and 9999.
 pub fn midnight(year: u64, month: u64, day: u64) -> Option<WallTime> {
-    let exists =
-        (1970..10_000).contains(&year) && (1..=12).contains(&month) && (1..=days_in(year, month)).contains(&day);
-    let days = || days_before_year(year) + (1..month).map(|month| days_in(year, month)).sum::<u64>() + day - 1;
-    exists.then(|| WallTime(days() * MS_PER_DAY))
+    let date = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
+    in_utc(date.into())
+}
+
+/// Returns the time that a calendar and a clock in UTC show, unless it is before 1970.
+pub(crate) fn in_utc(time: DateTime) -> Option<WallTime> {
+    time.duration_since(EPOCH).as_millis().try_into().ok().map(WallTime)
 }
 
 /// Formats a time and truncates milliseconds. Times after the year 9999 are shown as its last second.
 pub fn format(moment: WallTime) -> String {
-    let last = days_before_year(10_000) * MS_PER_DAY - 1;
-    let moment = moment.0.min(last);
-    let (days, seconds) = (moment / MS_PER_DAY, moment % MS_PER_DAY / 1000);
-    // The first guess is at most one year too late, because no year is shorter than 365 days.
-    let mut year = 1970 + days / 365;
-    while days_before_year(year) > days {
-        year -= 1;
-    }
-    let mut day = days - days_before_year(year);
-    let mut month = 1;
-    while day >= days_in(year, month) {
-        day -= days_in(year, month);
-        month += 1;
-    }
-    let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}Z", day + 1)
-}
-
-fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-}
-
-fn days_in(year: u64, month: u64) -> u64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// Returns the number of days from 1970-01-01 to the first day of `year`, by the Gregorian rule.
-fn days_before_year(year: u64) -> u64 {
-    let leaps = |year: u64| year / 4 - year / 100 + year / 400;
-    (year - 1970) * 365 + leaps(year - 1) - leaps(1969)
+    format!("{:.0}Z", EPOCH.saturating_add(SignedDuration::from_secs((moment.0 / 1000) as i64)))
 }
 
 #[cfg(test)]

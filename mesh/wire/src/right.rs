@@ -8,8 +8,6 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::right::*;
 use crate::time::Millis;
 
 /// The annotation for the action on a volume when access to its key ends.

@@ -31,9 +31,6 @@ pub mod recipient;
 
 use known::SecretCache;
 
-#[doc(hidden)]
-pub use crate::released::sealing::*;
-
 /// Length of an encapsulated key, in bytes.
 pub const ENCAPSULATED: usize = 32;
 

@@ -15,9 +15,6 @@ use rand_core::CryptoRng;
 use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, ZeroizeOnDrop};
 
-#[doc(hidden)]
-pub use crate::released::secret::*;
-
 #[allow(unsafe_code)] // Locked pages exist only through system calls; every block says why it is sound.
 pub mod arena;
 

@@ -14,8 +14,6 @@ use sha2::{Sha256, Sha512};
 use crate::codec;
 use crate::evidence::{Challenge, Processor};
 use crate::ids::PrincipalId;
-#[doc(hidden)]
-pub use crate::released::sign::*;
 use crate::sealing::SealingSecret;
 use crate::secret::{Secret32, wipe_stack_after};
 

@@ -12,8 +12,6 @@ use crate::codec;
 use crate::envelope::{EnvelopeError, Signable, Verified};
 use crate::ids::{DocumentId, PrincipalId, StatementId};
 use crate::limits;
-#[doc(hidden)]
-pub use crate::released::statement::*;
 use crate::sign::{Identity, Signer, SigningError};
 use crate::suite::{LEVEL, Level, Suite};
 use crate::time::WallTime;

@@ -33,6 +33,10 @@ pub struct Level(#[n(0)] pub u16);
 /// stolen key can do, and lets admins endorse several decisions as one change.
 pub const LEVEL: Level = Level(6);
 
+/// The level of 0.5.0, the oldest version that works with this one. Documents below it are read, served and raised, but not
+/// administered. It does not follow [`LEVEL`], because admins have to work while they upgrade their nodes.
+pub const BASE_LEVEL: Level = Level(6);
+
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

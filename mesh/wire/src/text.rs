@@ -1,7 +1,7 @@
 //! Reads text files in the encodings that editors, shells and mail programs use.
 //!
 //! Guarantees: UTF-8 with or without a byte-order mark and UTF-16 with one give the same text, as do the line ends
-//! `\n`, `\r\n` and `\r`. All other input is rejected with a line number and advice. The encoding is never guessed,
+//! `\n`, `\r\n` and `\r`. All other input is rejected with its line. The encoding is never guessed,
 //! because a file in an old code page could mean several texts. Signed bytes remain unchanged: [`decode_armour`] returns
 //! them as they were signed.
 //!
@@ -12,48 +12,21 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use data_encoding::{BASE64_NOPAD, BASE64URL_NOPAD};
+use encoding_rs::{DecoderResult, UTF_8};
 use zeroize::Zeroizing;
 
 use crate::carried::{self, CarriedText, Damage};
-#[doc(hidden)]
-pub use crate::released::text::*;
 use crate::secret::SecretBytes;
 
-/// An error in a text, with its line.
+/// The place where bytes stop being text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {problem}")]
+#[error("line {line}: {NOT_TEXT}")]
 pub struct TextError {
     /// The line number, starting from 1.
     pub line: usize,
-    pub problem: NotText,
 }
 
-impl TextError {
-    /// Returns true if the file is probably not meant to be text, so that advice about its encoding would mislead.
-    pub fn is_binary(&self) -> bool {
-        matches!((self.line, self.problem), (_, NotText::Binary) | (1, NotText::Utf8 { .. }))
-    }
-}
-
-/// The reason why bytes are not text.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
-    /// A byte that is invalid UTF-8 at this position, as in old code pages.
-    #[error("not UTF-8 text (byte 0x{byte:02x}); save the file as UTF-8")]
-    Utf8 { byte: u8 },
-    /// A truncated or damaged UTF-16 file.
-    #[error("damaged UTF-16 text; save the file as UTF-8")]
-    Utf16,
-    /// UTF-16 without a byte-order mark, or UTF-32.
-    #[error("this looks like UTF-16 without a byte-order mark, or UTF-32; save the file as UTF-8")]
-    Wide,
-    /// Zero bytes, as in a program or a disk image.
-    #[error("binary data; expected text")]
-    Binary,
-    /// A file of another type, as described by [`describe_other_file_type`].
-    #[error("this is {0}")]
-    Foreign(&'static str),
-}
+const NOT_TEXT: &str = "not UTF-8 text; check that it is the right file, and save it as UTF-8";
 
 /// The reason why a text file could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +42,7 @@ pub enum TextFileError {
         limit: usize,
     },
     /// The file is not text.
-    #[error("{path}:{}: {}", .source.line, .source.problem, path = path.display())]
+    #[error("{path}:{}: {NOT_TEXT}", .source.line, path = path.display())]
     NotText { path: PathBuf, source: TextError },
 }
 
@@ -111,9 +84,9 @@ pub fn read_bytes(path: &Path, limit: usize) -> Result<Vec<u8>, TextFileError> {
 /// # Errors
 /// [`TextError`].
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
-    let mut text = String::with_capacity(bytes.len());
-    characters(bytes, |character| text.push(character))?;
-    Ok(unfenced(&text).unwrap_or(text))
+    let mut buffer = vec![0; max_length(bytes)];
+    let text = String::from_utf8_lossy(decode_into(bytes, &mut buffer)?);
+    Ok(unfenced(&text).unwrap_or_else(|| text.into_owned()))
 }
 
 /// Returns the text between a line of three backticks, optionally with a language, and another such line. Line numbers
@@ -150,93 +123,36 @@ pub fn explain_look_alike(text: &str, line: usize) -> Option<String> {
 /// # Errors
 /// [`TextError`].
 pub fn decode_secret(bytes: &SecretBytes) -> Result<SecretBytes, TextError> {
-    let mut len = 0;
-    characters(bytes.expose_secret(), |character| len += character.len_utf8())?;
-    let mut result = Ok(());
-    let text = SecretBytes::build(len, |out| {
-        let mut at = 0;
-        result = characters(bytes.expose_secret(), |character| {
-            at += character.encode_utf8(&mut out[at..]).len();
-        });
-    });
-    result.map(|()| text)
+    let bytes = bytes.expose_secret();
+    let mut length = Ok(0);
+    let buffer = SecretBytes::build(max_length(bytes), |buffer| length = decode_into(bytes, buffer).map(<[u8]>::len));
+    Ok(SecretBytes::copy_of(&buffer.expose_secret()[..length?]))
 }
 
-/// Passes every character of the text to `take`, and each line end as one `\n`.
-fn characters(bytes: &[u8], mut take: impl FnMut(char)) -> Result<(), TextError> {
-    if let Some(kind) = describe_other_file_type(bytes) {
-        return Err(TextError { line: 1, problem: NotText::Foreign(kind) });
+/// Returns the size of a buffer that is enough for the text. Two bytes of UTF-16 can need three in UTF-8, and the decoder wants
+/// space for one more character.
+fn max_length(bytes: &[u8]) -> usize {
+    bytes.len() + bytes.len() / 2 + 4
+}
+
+/// Returns the text as UTF-8 at the start of `buffer`, with each line end as one `\n`.
+fn decode_into<'b>(bytes: &[u8], buffer: &'b mut [u8]) -> Result<&'b [u8], TextError> {
+    let (result, _, decoded) = UTF_8.new_decoder().decode_to_utf8_without_replacement(bytes, buffer, true);
+    let (mut length, mut previous) = (0, 0);
+    for at in 0..decoded {
+        let byte = buffer[at];
+        if (previous, byte) != (b'\r', b'\n') {
+            buffer[length] = if byte == b'\r' { b'\n' } else { byte };
+            length += 1;
+        }
+        previous = byte;
     }
-    let (mut line, mut after_return) = (1, false);
-    let mut next = |character: char| {
-        let ends_line = matches!(character, '\r' | '\n');
-        if character == '\0' {
-            return Err(TextError { line, problem: NotText::Binary });
-        }
-        // `\r\n` is one line end.
-        if !(character == '\n' && after_return) {
-            take(if ends_line { '\n' } else { character });
-            line += usize::from(ends_line);
-        }
-        after_return = character == '\r';
-        Ok(())
-    };
-    let wide = |units: &mut dyn Iterator<Item = u16>, next: &mut dyn FnMut(char) -> Result<(), TextError>| {
-        // Pass a zero character to `next`, whose error contains the current line number.
-        char::decode_utf16(units).try_for_each(|character| match character {
-            Ok(character) => next(character),
-            Err(_) => next('\0').map_err(|error| TextError { problem: NotText::Utf16, ..error }),
-        })
-    };
-    match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(TextError { line: 1, problem: NotText::Wide }),
-        [0xff, 0xfe, rest @ ..] => wide(&mut rest.chunks(2).map(|unit| unit_of(unit, u16::from_le_bytes)), &mut next),
-        [0xfe, 0xff, rest @ ..] => wide(&mut rest.chunks(2).map(|unit| unit_of(unit, u16::from_be_bytes)), &mut next),
-        _ => {
-            let rest = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            // ASCII text in UTF-16 has one zero in every pair of bytes.
-            if rest.len() >= 4 && rest.chunks_exact(2).take(8).all(|unit| (unit[0] == 0) != (unit[1] == 0)) {
-                return Err(TextError { line: 1, problem: NotText::Wide });
-            }
-            let (text, bad) = match std::str::from_utf8(rest) {
-                Ok(text) => (text, None),
-                Err(error) => {
-                    let (good, bad) = rest.split_at(error.valid_up_to());
-                    (std::str::from_utf8(good).unwrap_or_default(), bad.first())
-                }
-            };
-            text.chars().try_for_each(&mut next)?;
-            match bad {
-                None => Ok(()),
-                Some(byte) => Err(TextError { line, problem: NotText::Utf8 { byte: *byte } }),
-            }
-        }
+    let text = &buffer[..length];
+    // Zero bytes are valid UTF-8, but no text contains them.
+    match text.iter().position(|byte| *byte == 0).or((result != DecoderResult::InputEmpty).then_some(length)) {
+        Some(at) => Err(TextError { line: line_of(text, at) }),
+        None => Ok(text),
     }
-}
-
-/// Describes a file of a type that never contains the expected data, and tells the user what to do: downloads are often
-/// archives, or the web page around the file. Returns `None` for all other files.
-pub fn describe_other_file_type(bytes: &[u8]) -> Option<&'static str> {
-    const KINDS: [(&[u8], &str); 6] = [
-        (b"PK\x03\x04", "a zip archive or an Office document; unpack it, or save the document as text or CSV"),
-        (b"\x1f\x8b", "compressed with gzip; unpack it"),
-        (b"7z\xbc\xaf", "a 7z archive; unpack it"),
-        (b"\xfd7zXZ", "compressed with xz; unpack it"),
-        (b"%PDF-", "a PDF document; save the text alone"),
-        (b"{\\rtf", "a document in Rich Text Format; save it as plain text"),
-    ];
-    let known = KINDS.iter().find(|(start, _)| bytes.starts_with(start)).map(|(_, kind)| *kind);
-    let start = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start();
-    let is_page = [&b"<!doctype html"[..], b"<html"]
-        .iter()
-        .any(|tag| start.get(..tag.len()).is_some_and(|start| start.eq_ignore_ascii_case(tag)));
-    known.or(is_page.then_some("a web page; download the file itself, not the page that shows it"))
-}
-
-/// Joins the bytes of a UTF-16 unit. An incomplete unit at the end of a file becomes half a surrogate pair, which is
-/// invalid in any text.
-fn unit_of(bytes: &[u8], join: fn([u8; 2]) -> u16) -> u16 {
-    bytes.try_into().map_or(0xd800, join)
 }
 
 /// Returns the binary content of a file that may have been encoded as text for mail, copying or user data. It accepts
@@ -296,15 +212,12 @@ pub fn was_mangled(bytes: &[u8]) -> bool {
 /// Explains why the content of a binary file is invalid. `error` is the message of its decoder, which is added only if
 /// there is no better explanation.
 pub fn explain_invalid_file(content: &[u8], error: impl std::fmt::Display) -> String {
-    match describe_other_file_type(content) {
+    match CarriedText::decode(content) {
         _ if content.trim_ascii().is_empty() => "the file is empty".to_owned(),
-        Some(kind) => format!("the file is {kind}"),
-        None if was_mangled(content) => MANGLED.to_owned(),
-        None => match CarriedText::decode(content) {
-            Ok(text) if text.is_like_json() => "the file is JSON; check that it is the right file".to_owned(),
-            Ok(text) if text.is_shortened() => Damage::Shortened.to_string(),
-            _ => format!("the file is cut short, damaged or of another kind ({error}); copy the whole file again"),
-        },
+        _ if was_mangled(content) => MANGLED.to_owned(),
+        Ok(text) if text.is_like_json() => "the file is JSON; check that it is the right file".to_owned(),
+        Ok(text) if text.is_shortened() => Damage::Shortened.to_string(),
+        _ => format!("the file is cut short, damaged or of another kind ({error}); copy the whole file again"),
     }
 }
 
@@ -332,8 +245,8 @@ pub fn explain_parse_error(problem: &str, text: &str, at: usize) -> String {
 }
 
 /// Returns the number of the line that contains the byte at position `at`, starting from 1.
-pub fn line_of(text: &str, at: usize) -> usize {
-    text.as_bytes().iter().take(at).filter(|byte| **byte == b'\n').count() + 1
+pub fn line_of(text: impl AsRef<[u8]>, at: usize) -> usize {
+    text.as_ref().iter().take(at).filter(|byte| **byte == b'\n').count() + 1
 }
 
 /// Removes characters that are often copied along with a text: surrounding spaces and line ends, quotes, a trailing
@@ -356,10 +269,6 @@ mod tests {
         "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(bytes).collect()
     }
 
-    fn refusal(bytes: &[u8]) -> String {
-        decode(bytes).expect_err("no text").to_string()
-    }
-
     #[test]
     fn all_supported_encodings_give_the_same_text() {
         let text = "name = \"Zürich\"\n# 🔑\n";
@@ -380,26 +289,26 @@ mod tests {
     }
 
     #[test]
-    fn errors_for_invalid_text_contain_the_line_and_advice() {
-        assert_snapshot!(
-            "invalid-text",
-            refusal(b"a\r\nZ\xfcrich"),
-            refusal(b"a\nb\n\0\x01"),
-            refusal(b"v\0e\0r\0s\0"),
-            refusal(b"\xff\xfe\0\0v\0\0\0"),
-            refusal(b"\xff\xfea\0\n\0b"),
-            refusal(b"\xff\xfea\0\x00\xd8a\0")
-        );
+    fn invalid_text_is_refused_with_its_line() {
+        for (bytes, line) in [
+            (&b"a\r\nZ\xfcrich"[..], 2),
+            (b"a\nb\n\0\x01", 3),
+            (b"v\0e\0r\0s\0", 1),
+            (b"\xff\xfe\0\0v\0\0\0", 1),
+            (b"\xff\xfea\0\n\0b", 2),
+            (b"\xff\xfea\0\x00\xd8a\0", 1),
+            (b"\xef\xbb", 1),
+        ] {
+            assert_eq!(decode(bytes), Err(TextError { line }), "{bytes:?}");
+            assert_eq!(decode_secret(&SecretBytes::copy_of(bytes)).err(), Some(TextError { line }));
+        }
     }
 
     #[test]
-    fn errors_name_files_of_other_types_and_give_advice() {
+    fn errors_for_invalid_binary_files_give_advice() {
         assert_snapshot!(
-            "other-file-types",
-            refusal(b"\x1f\x8b\x08\0"),
-            refusal(b"\xef\xbb\xbf\r\n<HTML lang=en>"),
+            "invalid-files",
             explain_invalid_file(b" \n", "end of input"),
-            explain_invalid_file(b"PK\x03\x04", "malformed"),
             explain_invalid_file(b"\x82", "malformed"),
             explain_invalid_file(b"> {}", "malformed"),
             explain_invalid_file(b"glj/...Pj8=", "malformed")
@@ -441,7 +350,7 @@ mod tests {
             read(&path, 4)
                 .expect_err("no text")
                 .to_string()
-                .ends_with("a.toml:2: not UTF-8 text (byte 0xff); save the file as UTF-8")
+                .ends_with("a.toml:2: not UTF-8 text; check that it is the right file, and save it as UTF-8")
         );
         std::fs::remove_dir_all(&folder).expect("removed");
     }

@@ -10,9 +10,6 @@ use std::fmt;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::time::*;
-
 /// Milliseconds since 1970-01-01T00:00:00Z, according to the node's wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize)]
 #[cbor(transparent)]

@@ -66,7 +66,7 @@ pub const GUESSES: Guesses = Guesses {
     ],
     destructive: &[
         "deny", "displace", "distrust", "expire", "forget", "remove", "replace", "reshare", "restore", "revoke",
-        "rotate", "suspend", "withdraw", "lift", "recover", "archive", "unpack",
+        "rotate", "suspend", "withdraw", "lift", "recover", "archive",
     ],
 };
 

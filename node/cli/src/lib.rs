@@ -42,10 +42,6 @@ use crate::commands::Command;
 use crate::input::flags::Flags;
 use crate::output::Output;
 
-// A path of an earlier release.
-#[doc(hidden)]
-pub use keymesh_admin::error::AdminError as CliError;
-
 /// Time that a stopping node gives the reader of its output.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(1);
 

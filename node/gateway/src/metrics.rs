@@ -2,14 +2,14 @@
 //!
 //! [`MeteredService`] stands between protocols and mesh, so that no protocol has to count.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_listener::metrics::{Page, VALID};
 use keymesh_wire::body::{ClientProtocol, KeyState};
 use keymesh_wire::ids::{KeyId, TenantId, VersionId};
 use keymesh_wire::secret::SecretBytes;
+use prometheus::{IntCounterVec, Opts};
 
 use crate::logins::Logins;
 use crate::service::{
@@ -22,47 +22,42 @@ const OUTCOMES: [&str; 9] =
     ["ok", "refused", "throttled", "unavailable", "unknown", "not-found", "conflict", "not-active", "invalid"];
 
 /// The number of requests by protocol and outcome.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Metrics {
-    requests: Counter,
+    requests: IntCounterVec,
     /// The requests that change something. They need more custodians than others.
-    writes: Counter,
+    writes: IntCounterVec,
+}
+
+impl Default for Metrics {
+    fn default() -> Self {
+        let help = "Requests of clients that change something, by protocol and outcome.";
+        Self {
+            requests: counters("keymesh_gateway_requests_total", "Requests of clients, by protocol and outcome."),
+            writes: counters("keymesh_gateway_writes_total", help),
+        }
+    }
 }
 
 impl Metrics {
-    /// Writes the counters in the format of Prometheus.
-    pub fn write(&self, out: &mut String) {
-        self.requests.write(out, "requests", "Requests of clients, by protocol and outcome.");
-        self.writes.write(out, "writes", "Requests of clients that change something, by protocol and outcome.");
+    pub fn add_to(&self, page: &Page) {
+        page.add(&self.requests);
+        page.add(&self.writes);
     }
 }
 
-#[derive(Debug, Default)]
-struct Counter(Mutex<BTreeMap<(ClientProtocol, &'static str), u64>>);
-
-impl Counter {
-    fn count<T>(&self, protocol: ClientProtocol, result: &Result<T, ServiceError>) {
-        let outcome = result.as_ref().map_or_else(outcome, |_| "ok");
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry((protocol, outcome)).or_default() += 1;
+/// Returns counters that all start at 0. Otherwise Prometheus would not notice the first request, because it compares values.
+fn counters(name: &str, help: &str) -> IntCounterVec {
+    let counters = IntCounterVec::new(Opts::new(name, help), &["protocol", "outcome"]).expect(VALID);
+    for protocol in ClientProtocol::KNOWN {
+        OUTCOMES.iter().for_each(|outcome| counters.with_label_values(&[&protocol.to_string(), *outcome]).reset());
     }
+    counters
+}
 
-    /// Writes all values, also those without requests. Otherwise Prometheus would not notice the first request, because it
-    /// compares values.
-    fn write(&self, out: &mut String, name: &str, help: &str) {
-        // Writing to a String cannot fail.
-        let _ =
-            writeln!(out, "# HELP keymesh_gateway_{name}_total {help}\n# TYPE keymesh_gateway_{name}_total counter");
-        let counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        for protocol in ClientProtocol::KNOWN {
-            for outcome in OUTCOMES {
-                let count = counts.get(&(*protocol, outcome)).copied().unwrap_or_default();
-                let _ = writeln!(
-                    out,
-                    "keymesh_gateway_{name}_total{{protocol=\"{protocol}\",outcome=\"{outcome}\"}} {count}"
-                );
-            }
-        }
-    }
+fn count<T>(counters: &IntCounterVec, caller: &Caller, result: &Result<T, ServiceError>) {
+    let outcome = result.as_ref().map_or_else(outcome, |_| "ok");
+    counters.with_label_values(&[&caller.client.protocol.to_string(), outcome]).inc();
 }
 
 fn outcome(error: &ServiceError) -> &'static str {
@@ -92,7 +87,7 @@ impl<S: KeyService> MeteredService<S> {
     fn counted<'a, T: Send + 'a>(&'a self, caller: &'a Caller, reply: Reply<'a, T>) -> Reply<'a, T> {
         Box::pin(async move {
             let result = reply.await;
-            self.metrics.requests.count(caller.client.protocol, &result);
+            count(&self.metrics.requests, caller, &result);
             if let Err(
                 error @ (ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::Refused),
             ) = &result
@@ -106,7 +101,7 @@ impl<S: KeyService> MeteredService<S> {
     fn counted_write<'a, T: Send + 'a>(&'a self, caller: &'a Caller, reply: Reply<'a, T>) -> Reply<'a, T> {
         Box::pin(async move {
             let result = self.counted(caller, reply).await;
-            self.metrics.writes.count(caller.client.protocol, &result);
+            count(&self.metrics.writes, caller, &result);
             result
         })
     }
@@ -251,12 +246,13 @@ mod tests {
         assert_eq!(metered.find(&caller, "disk").await, Err(ServiceError::Throttled));
         service.fail(Some(ServiceError::OutcomeUnknown(String::new())));
         assert!(metered.set_attributes(&caller, KeyId::from_bytes([1; 32]), Vec::new()).await.is_err());
-        let mut text = String::new();
-        metrics.write(&mut text);
-        assert!(text.contains("{protocol=\"kmip\",outcome=\"ok\"} 2\n"), "{text}");
-        assert!(text.contains("{protocol=\"kmip\",outcome=\"throttled\"} 1\n"), "{text}");
-        assert!(text.contains("writes_total{protocol=\"kmip\",outcome=\"unknown\"} 1\n"), "{text}");
-        assert!(text.contains("writes_total{protocol=\"kmip\",outcome=\"ok\"} 0\n"), "{text}");
-        assert!(text.contains("{protocol=\"vault\",outcome=\"ok\"} 0\n"), "{text}");
+        let page = Page::default();
+        metrics.add_to(&page);
+        let text = page.text();
+        assert!(text.contains("{outcome=\"ok\",protocol=\"kmip\"} 2\n"), "{text}");
+        assert!(text.contains("{outcome=\"throttled\",protocol=\"kmip\"} 1\n"), "{text}");
+        assert!(text.contains("writes_total{outcome=\"unknown\",protocol=\"kmip\"} 1\n"), "{text}");
+        assert!(text.contains("writes_total{outcome=\"ok\",protocol=\"kmip\"} 0\n"), "{text}");
+        assert!(text.contains("{outcome=\"ok\",protocol=\"vault\"} 0\n"), "{text}");
     }
 }

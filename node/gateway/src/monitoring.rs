@@ -1,6 +1,5 @@
 //! `/healthz`, `/livez` and `/metrics`, for load balancers and Prometheus.
 
-use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -10,12 +9,12 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use keymesh_client::system::wall;
 use keymesh_listener::Counters;
+use keymesh_listener::metrics::Page;
 use keymesh_wire::body::Credential;
-use keymesh_wire::time::WallTime;
 
 use crate::mesh::MeshService;
 use crate::metrics::Metrics;
-use crate::service::{Health, KeyService as _, RegisteredClient};
+use crate::service::{Health, KeyService as _};
 use crate::tls::ListenerCertificate;
 
 /// What the pages show.
@@ -45,94 +44,52 @@ async fn health(State(monitored): State<Arc<Monitored>>) -> (StatusCode, String)
 }
 
 async fn metrics(State(monitored): State<Arc<Monitored>>) -> String {
-    let mut out = String::new();
-    monitored.metrics.write(&mut out);
-    let version = concat!("{version=\"", env!("CARGO_PKG_VERSION"), "\"}");
-    gauge(&mut out, "build_info", "The running version. Always 1.", [(version.to_owned(), 1)]);
-    let health = monitored.service.health();
-    gauge(
-        &mut out,
-        "health",
-        "1 for the present state of the connection to the custodians.",
-        [
-            ("{state=\"serving\"}".to_owned(), u8::from(health == Health::Serving)),
-            ("{state=\"unreachable\"}".to_owned(), u8::from(matches!(health, Health::Unreachable { .. }))),
-            ("{state=\"rejected\"}".to_owned(), u8::from(matches!(health, Health::Rejected { .. }))),
-        ],
-    );
-    let age = wall().0.saturating_sub(monitored.service.confirmed().0) / 1000;
+    let (page, service) = (Page::default(), &monitored.service);
+    monitored.metrics.add_to(&page);
+    let build = [([env!("CARGO_PKG_VERSION").to_owned()], 1.0)];
+    page.gauges("keymesh_gateway_build_info", "The running version. Always 1.", ["version"], build);
+    let present = match service.health() {
+        Health::Serving => "serving",
+        Health::Unreachable { .. } => "unreachable",
+        Health::Rejected { .. } => "rejected",
+    };
+    let states = ["serving", "unreachable", "rejected"].map(|state| ([state.to_owned()], f64::from(state == present)));
+    let help = "1 for the present state of the connection to the custodians.";
+    page.gauges("keymesh_gateway_health", help, ["state"], states);
     let help = "Seconds since the custodians last confirmed the list of clients.";
-    gauge(&mut out, "clients_age_seconds", help, [(String::new(), age)]);
-    let certificates = monitored.certificates.iter().enumerate();
-    let ends = certificates.map(|(place, (protocol, certificate))| {
-        (format!("{{protocol=\"{protocol}\",listener=\"{place}\"}}"), certificate.until().0 / 1000)
+    page.gauge("keymesh_gateway_clients_age_seconds", help, wall().0.saturating_sub(service.confirmed().0) / 1000);
+    let ends = monitored.certificates.iter().enumerate().map(|(place, (protocol, certificate))| {
+        ([(*protocol).to_owned(), place.to_string()], (certificate.until().0 / 1000) as f64)
     });
-    gauge(&mut out, "certificate_end_seconds", "End of the listeners' certificates, in seconds since 1970.", ends);
-    gauge(
-        &mut out,
-        "client_end_seconds",
-        "Earliest end of a client's registration or certificate, in seconds since 1970.",
-        client_ends(&monitored.service),
-    );
+    let help = "End of the listeners' certificates, in seconds since 1970.";
+    page.gauges("keymesh_gateway_certificate_end_seconds", help, ["protocol", "listener"], ends);
     let open = monitored.connections.open.load(Ordering::Relaxed);
-    gauge(&mut out, "connections", "Open connections of clients.", [(String::new(), open)]);
+    page.gauge("keymesh_gateway_connections", "Open connections of clients.", open);
     let refused = monitored.connections.refused.load(Ordering::Relaxed);
-    let help = "Connections refused because there were too many.";
-    gauge(&mut out, "connections_refused", help, [(String::new(), refused)]);
-    logins(&mut out, &monitored.service);
-    hourly_use(&mut out, &monitored.service);
-    out
+    page.gauge("keymesh_gateway_connections_refused", "Connections refused because there were too many.", refused);
+    let logins = service.logins().report();
+    page.gauge("keymesh_gateway_unreachable_issuers", "Issuers whose keys cannot be fetched.", logins.failing as u64);
+    let outcomes = logins.outcomes.iter().map(|(outcome, count)| ([outcome.to_string()], *count as f64));
+    page.counters("keymesh_gateway_logins_total", "Logins with issuers' tokens, by outcome.", ["outcome"], outcomes);
+    add_clients(&page, service);
+    page.text()
 }
 
-fn hourly_use(out: &mut String, service: &MeshService) {
-    let (mut shares, mut throttled) = (Vec::new(), Vec::new());
+fn add_clients(page: &Page, service: &MeshService) {
+    let (mut ends, mut shares, mut throttled) = (Vec::new(), Vec::new(), Vec::new());
     for client in service.all_clients() {
-        let used = service.used_by(&client);
-        shares.push((labels(&client), used.items as f64 / f64::from(client.hourly.max(1))));
-        throttled.push((labels(&client), u8::from(used.is_throttled)));
+        let (labels, used) = ([client.name.clone(), client.keyring.short()], service.used_by(&client));
+        // The client stops working at this time unless an admin acts.
+        let end = client.credentials.iter().filter_map(Credential::until).chain(client.until).min();
+        ends.extend(end.map(|end| (labels.clone(), (end.0 / 1000) as f64)));
+        shares.push((labels.clone(), used.items as f64 / f64::from(client.hourly.max(1))));
+        throttled.push((labels, f64::from(used.is_throttled)));
     }
-    gauge(out, "client_hourly_ratio", "Share of its hourly limit that a client used through this gateway.", shares);
-    gauge(out, "client_throttled", "1 if nodes throttled a client in the last five minutes.", throttled);
-}
-
-fn labels(client: &RegisteredClient) -> String {
-    // Clients' names contain no characters that need escaping.
-    format!("{{client=\"{}\",keyring=\"{}\"}}", client.name, client.keyring.short())
-}
-
-fn logins(out: &mut String, service: &MeshService) {
-    let report = service.logins().report();
-    gauge(out, "unreachable_issuers", "Issuers whose keys cannot be fetched.", [(String::new(), report.failing)]);
-    let outcomes = report.outcomes.iter().map(|(outcome, count)| (format!("{{outcome=\"{outcome}\"}}"), count));
-    metric(out, "counter", "logins_total", "Logins with issuers' tokens, by outcome.", outcomes);
-}
-
-/// Returns the first time at which each client stops working unless an admin acts.
-fn client_ends(service: &MeshService) -> Vec<(String, u64)> {
-    let mut ends = Vec::new();
-    for client in service.all_clients() {
-        let certificates = client.credentials.iter().filter_map(Credential::until);
-        if let Some(WallTime(end)) = certificates.chain(client.until).min() {
-            ends.push((labels(&client), end / 1000));
-        }
-    }
-    ends
-}
-
-fn gauge(out: &mut String, name: &str, help: &str, values: impl IntoIterator<Item = (String, impl Display)>) {
-    metric(out, "gauge", name, help, values);
-}
-
-fn metric(
-    out: &mut String,
-    kind: &str,
-    name: &str,
-    help: &str,
-    values: impl IntoIterator<Item = (String, impl Display)>,
-) {
-    // Writing to a String cannot fail.
-    let _ = writeln!(out, "# HELP keymesh_gateway_{name} {help}\n# TYPE keymesh_gateway_{name} {kind}");
-    for (labels, value) in values {
-        let _ = writeln!(out, "keymesh_gateway_{name}{labels} {value}");
-    }
+    let labels = ["client", "keyring"];
+    let help = "Earliest end of a client's registration or certificate, in seconds since 1970.";
+    page.gauges("keymesh_gateway_client_end_seconds", help, labels, ends);
+    let help = "Share of its hourly limit that a client used through this gateway.";
+    page.gauges("keymesh_gateway_client_hourly_ratio", help, labels, shares);
+    let help = "1 if nodes throttled a client in the last five minutes.";
+    page.gauges("keymesh_gateway_client_throttled", help, labels, throttled);
 }

@@ -10,6 +10,7 @@
 pub mod client_network;
 pub mod connection_limiter;
 pub mod http;
+pub mod metrics;
 pub mod pem;
 #[doc(hidden)]
 pub mod renewable;

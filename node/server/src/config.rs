@@ -16,7 +16,7 @@ use std::str::FromStr;
 pub use keymesh_client::https_url::{HttpsUrl, HttpsUrlError};
 pub use keymesh_client::names::is_host_with_port as is_hint;
 pub use keymesh_fetcher::FetchSettings;
-pub use keymesh_mesh::replica::{TenantCreators, TenantLimits};
+pub use keymesh_mesh::replica::{Rises, TenantCreators, TenantLimits};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::limits::{BODY_BYTES, NAME_BYTES};
 use keymesh_wire::name::is_valid as is_name;
@@ -82,8 +82,7 @@ pub struct Config {
     pub clock_max_difference: Millis,
     /// Age of a sharing at which this node, as one of its custodians, requests new shares; `None` for never.
     pub refresh_after: Option<Millis>,
-    /// When the rights of tenants become final.
-    pub final_after: FinalAfter,
+    pub rises: Rises,
     /// Maximum number of keys that one tenant may have on this node.
     pub tenant_keys: Option<u64>,
     /// Limits for everything that tenants contain.
@@ -157,30 +156,6 @@ impl Default for Limits {
     }
 }
 
-/// When this node, as a custodian, agrees that the rights of a tenant become final.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum FinalAfter {
-    /// Immediately if this node has always run a version that supports final rights, otherwise after a day.
-    #[default]
-    Unset,
-    /// Once all nodes of the tenant have run such a version for this time.
-    Time(Millis),
-    /// Never.
-    Never,
-}
-
-impl FinalAfter {
-    /// Returns how long all nodes of a tenant have to run such a version first; `None` for never.
-    pub fn wait(self, has_run_earlier_versions: bool) -> Option<Millis> {
-        match self {
-            Self::Unset if has_run_earlier_versions => Some(DEFAULT_FINAL),
-            Self::Unset => Some(Millis(0)),
-            Self::Time(time) => Some(time),
-            Self::Never => None,
-        }
-    }
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Log {
     pub level: LogLevel,
@@ -219,7 +194,6 @@ pub enum LogFormat {
 const MAX_BYTES: usize = 1024 * 1024;
 
 const DEFAULT_REFRESH: Millis = Millis::seconds(30 * 24 * 3600);
-const DEFAULT_FINAL: Millis = Millis::seconds(24 * 3600);
 const MINUTE_MS: u64 = 60_000;
 const DEFAULT_CLOCK_MS: u64 = 30_000;
 const DEFAULT_IDLE_MS: u64 = 75_000;
@@ -372,10 +346,9 @@ impl Config {
         };
         let (advertise, advertised_names) = advertise::read(&source, &file.advertise, listen, host)?;
         let tenant_limits = tenant_limits::read(&file.limits);
-        let final_after = match file.custody.final_after_ms {
-            None => FinalAfter::Unset,
-            Some(Time(Millis(0))) => FinalAfter::Never,
-            Some(Time(time)) => FinalAfter::Time(time),
+        let rises = match file.custody.final_after_ms {
+            Some(Time(Millis(0))) => Rises::WhenAdopted,
+            _ => Rises::Alone,
         };
         Ok(Self {
             data_dir: folder.join(file.data_dir.0),
@@ -394,7 +367,7 @@ impl Config {
             limits: Limits::read(&file.limits),
             clock_max_difference: file.clock.max_difference_ms.map_or(Millis(DEFAULT_CLOCK_MS), |time| time.0),
             refresh_after: refresh_after(&source, file.custody.refresh_after_ms.as_ref())?,
-            final_after,
+            rises,
             tenant_keys: file.limits.tenant_keys.map(|keys| keys.0).filter(|keys| *keys > 0),
             tenant_limits,
             log: Log { level: file.log.level.unwrap_or_default(), format: file.log.format.unwrap_or_default() },
@@ -427,7 +400,7 @@ impl Config {
             limits: Limits::default(),
             clock_max_difference: Millis(DEFAULT_CLOCK_MS),
             refresh_after: Some(DEFAULT_REFRESH),
-            final_after: FinalAfter::Unset,
+            rises: Rises::Alone,
             tenant_keys: None,
             tenant_limits: TenantLimits::default(),
             log: Log::default(),
@@ -513,8 +486,7 @@ impl Config {
         );
         if let Some(creators) = self.new_tenants {
             field(
-                "Who can create tenants on this node: \"operators\" (the mesh's admins) or \"anyone\". Earlier \
-                 versions refuse this line.",
+                "Who can create tenants on this node: \"operators\" (the mesh's admins) or \"anyone\".",
                 format!("new_tenants = {}", spelt(creators)),
             );
         }
@@ -526,7 +498,6 @@ impl Config {
         let AdvertisedNames { mesh, door } = &self.advertised_names;
         let mark = if self.advertise == self.listen && !self.advertised_names.is_some() { "# " } else { "" };
         let shown = |name: &Option<String>, address: SocketAddr| name.clone().unwrap_or_else(|| address.to_string());
-        // Earlier releases, to which a node may be downgraded, do not know this line.
         let (section, also) =
             self.also.as_ref().map_or((mark, String::new()), |host| ("", format!("\nalso = \"{host}\"")));
         let advertise = match self.reachable {
@@ -549,7 +520,6 @@ impl Config {
             format!(
                 "[limits]\nconnections = {connections}\nbody_bytes = {body_bytes}\nrequest_queue = {request_queue}\n\
                  peer_queue = {peer_queue}\nidle_ms = {idle}{}{}",
-                // Earlier releases, to which a node may be downgraded, do not know these lines.
                 self.tenant_keys.map(|keys| format!("\ntenant_keys = {keys}")).unwrap_or_default(),
                 tenant_limits::lines(&self.tenant_limits)
             ),
@@ -563,12 +533,7 @@ impl Config {
             format!(
                 "[custody]\nrefresh_after_ms = {}{}",
                 self.refresh_after.map_or(0, |after| after.0),
-                // Earlier releases, to which a node may be downgraded, do not know this line.
-                match self.final_after {
-                    FinalAfter::Unset => String::new(),
-                    FinalAfter::Time(time) => format!("\nfinal_after_ms = {}", time.0),
-                    FinalAfter::Never => "\nfinal_after_ms = 0".to_owned(),
-                }
+                if self.rises == Rises::Alone { "" } else { "\nfinal_after_ms = 0" }
             ),
         );
         field(
@@ -584,7 +549,6 @@ impl Config {
             "Continuous backups: the cards of the holders who can open them, and directories or buckets.",
             self.backup.commented(),
         );
-        // Earlier releases, to which a node may be downgraded, do not know these sections. They ignore comments.
         if self.issuers != FetchSettings::default() {
             field(
                 "Private networks with issuers of tokens, and a proxy for other issuers.",

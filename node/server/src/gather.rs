@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use keymesh_mesh::custody::message::{CustodyMessage, Verdict};
 use keymesh_mesh::replica::Channel;
 use keymesh_wire::ids::{NodeId, RequestId};
-use keymesh_wire::suite::Level;
 use tokio::sync::mpsc;
 
 use crate::node::Node;
@@ -28,12 +27,10 @@ impl<'n> ResponseCollector<'n> {
         Self { node, request, id, receiver }
     }
 
-    /// Queries custodians. Returns those that cannot be reached or cannot read the message.
+    /// Queries custodians. Returns those that cannot be reached.
     pub(crate) fn ask(&self, custodians: &BTreeSet<NodeId>, message: &CustodyMessage) -> BTreeSet<NodeId> {
-        let (frame, level) = (message.to_frame(), message.lowest_level());
-        let can_read = |custodian: &NodeId| level <= Level(1) || self.node.peers.has_level(custodian, level);
-        let is_sent =
-            |custodian: &&NodeId| can_read(custodian) && self.node.send(**custodian, Channel::Custody, frame.clone());
+        let frame = message.to_frame();
+        let is_sent = |custodian: &&NodeId| self.node.send(**custodian, Channel::Custody, frame.clone());
         custodians.iter().filter(|custodian| !is_sent(custodian)).copied().collect()
     }
 

@@ -30,7 +30,6 @@ pub mod node_key;
 pub mod ocsf;
 pub mod ops;
 pub mod rate;
-mod released;
 pub mod runtime;
 pub mod transport;
 

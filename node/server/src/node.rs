@@ -74,10 +74,6 @@ use crate::clock;
 use crate::hardware::Hardware;
 use crate::transport::{Channel, TransportHandle};
 
-// A path of an earlier release.
-#[doc(hidden)]
-pub use keymesh_entries::approvals as waiting_releases;
-
 const CORE_REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A command to the core's thread.

@@ -11,7 +11,7 @@
 //! Guarantees: a new file replaces the old one atomically, and only after it has been opened, so an interruption always
 //! leaves a file that opens. A PIN that a token rejected is not tried again ([`rejected_pins`]).
 //!
-//! A node's id is the public key of its identity. Peers and agents expect this key in Noise and TLS, so the transport has
+//! A node's id is the public key of its identity. Peers and agents expect this key in TLS, so the transport has
 //! no secret of its own.
 
 pub mod error;
@@ -78,12 +78,6 @@ impl NodeKey {
             slots.re_encrypt(derived, &mut randomness())?;
         }
         Ok(slots)
-    }
-
-    /// Returns true if an earlier version can run this node, because its sealing key is derived from its identity.
-    fn is_for_earlier_versions(&self) -> bool {
-        let derived = Identity::from_seed(Secret32::build(|out| out.copy_from_slice(self.identity.expose_seed())));
-        derived.sealing().public() == self.identity.sealing().public()
     }
 }
 
@@ -177,28 +171,6 @@ pub fn protect(path: &Path, present: Option<&SecretBytes>, new: &NewProtection) 
     }
     let draft = draft(path, &key, new, recovery)?;
     replace(path, &former, draft)
-}
-
-/// Prepares a stopped node for versions that know only plain key files. Returns false if its file is plain.
-///
-/// # Errors
-/// [`NodeKeyError::TooNew`] if earlier versions cannot run this node; other [`NodeKeyError`]s.
-pub fn unprotect(path: &Path, present: Option<&SecretBytes>, data: &DataDir) -> Result<bool, NodeKeyError> {
-    if !is_protected(path) {
-        return Ok(false);
-    }
-    let path = &path.canonicalize().map_err(failed(path, "find"))?;
-    let former = lock(path).map_err(failed(path, "lock"))?;
-    let key = open(path, present)?;
-    if !key.is_for_earlier_versions() {
-        return Err(NodeKeyError::TooNew { path: path.clone() });
-    }
-    // After an interruption, the file is still protected, and the next start of the node reverses this.
-    data.slots(key.identity.derive(DERIVED_SHARES))?.re_encrypt(copy(&key.shares), &mut randomness())?;
-    let (draft, mut file) = AtomicFile::create(path).map_err(failed(path, "write"))?;
-    file.write_all(keyfile::encode(KeyKind::Node, &key.identity).expose_secret()).map_err(failed(path, "write"))?;
-    replace(path, &former, draft)?;
-    Ok(true)
 }
 
 /// Returns true if the file at `path` is a protected key file. Reads only its first line, so it needs no rights to a plain

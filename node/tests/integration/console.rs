@@ -12,7 +12,6 @@ use keymesh_wire::body::{Body, NewNamespace, NewPolicy, Role, RoleGrant, Scope};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::NamespaceId;
 use keymesh_wire::sign::Identity;
-use keymesh_wire::suite::LEVEL;
 
 use crate::support::raw::{Raw, Response};
 use crate::support::tool::Tool;
@@ -145,6 +144,7 @@ fn an_admin_signs_in_with_a_link_and_sees_the_tenant() {
 #[test]
 fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
     let (mut mesh, console, mut acme) = acme_with_console();
+    acme.tenant.raise(&mesh);
     let (tool, mut browser) = (Tool::new(&mesh, &acme.tenant), Browser::new(console));
     browser.sign_in(tool.json(&["console", "login"])["url"].as_str().expect("a link"));
     let (agent, stranger) = (acme.bind(101), identity(99));
@@ -190,14 +190,9 @@ fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
 #[test]
 fn a_node_answers_and_records_only_queries_of_the_tenants_nodes_for_its_readers() {
     let (mut mesh, _, mut acme) = acme_with_console();
-    acme.tenant.say(&Body::AdoptLevel(LEVEL), &admin(), vec![]);
+    // Below level 4, a node answers without an audit record.
+    acme.tenant.raise(&mesh);
     let (node, tenant, stranger) = (mesh.node(1).clone(), acme.tenant.id, identity(99).principal());
-    // Below this level, a node answers without an audit record.
-    for place in 0..3 {
-        eventually("the level", || {
-            (mesh.node(place).view().tenant(&tenant)?.tenant().level == Some(LEVEL)).then_some(())
-        });
-    }
     let visitor = |principal, account: &str| Visitor { principal, tenant, account: Some(account.to_owned()) };
     for (from, visitor) in
         [(stranger, visitor(admin().principal(), "from-outside")), (mesh.id(0), visitor(stranger, "without-role"))]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::support::machines::instance_name;
 use crate::support::raw::{Raw, Response};
 use crate::support::{Acme, Mesh, POLICY, Tenant, admin, connect, eventually, files, identity, mesh_id, rng, wall};
-use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest};
+use keymesh_access::quorum::{BlindReleaseRequest, KeyRequest};
 use keymesh_client::client::{Trust, is_refusal, request_for};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_wire::api::{AuditPage, AuditQuery, Enrol, QuorumRelease, QuorumReleased, Release, Renew, Renewed};

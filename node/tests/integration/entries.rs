@@ -25,6 +25,7 @@ fn set_up() -> (Mesh, Tenant, Tool) {
     let namespace = tenant.namespace();
     tenant.leased(namespace, root, Millis::seconds(60));
     tenant.quorum(namespace, root);
+    tenant.raise(&mesh);
     let tool = Tool::new(&mesh, &tenant);
     mesh.until_equal(&[0, 1, 2], 2);
     (mesh, tenant, tool)

@@ -12,7 +12,7 @@ use keymesh::transport::{
 };
 use keymesh_wire::ids::NodeId;
 use libp2p::swarm::dial_opts::DialOpts;
-use libp2p::{Multiaddr, StreamProtocol, Swarm, SwarmBuilder, noise, tcp, yamux};
+use libp2p::{Multiaddr, StreamProtocol, Swarm, SwarmBuilder, tcp, tls, yamux};
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
 
@@ -369,7 +369,7 @@ async fn raw_peer(target: &TransportHandle) -> RawPeer {
     target.set_peers(vec![PeerEntry { node, addresses: vec![] }]);
     let mut swarm: Swarm<libp2p_stream::Behaviour> = SwarmBuilder::with_existing_identity(keypair)
         .with_tokio()
-        .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
+        .with_tcp(tcp::Config::default(), tls::Config::new, yamux::Config::default)
         .unwrap()
         .with_behaviour(|_| libp2p_stream::Behaviour::new())
         .unwrap()

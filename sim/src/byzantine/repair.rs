@@ -112,7 +112,7 @@ impl ByzantineNode {
                     codec::encode(&(Ristretto::SUITE_ID, DELTA, helped.place, place, session, value))
                 });
                 let info = ("keymesh repair delta v1", ByteArray::from(helped.session), message.author, to);
-                let false_one = body.and_then(|body| self.seal(around, &message, &to, &codec::encode(&info), &body));
+                let false_one = body.and_then(|body| self.seal(&message, &to, &codec::encode(&info), &body));
                 RepairContent::Delta { to, sealed: false_one.unwrap_or(sealed) }
             }
             RepairContent::Sigma(_) if attack == Some(Attack::FalseBlame) => {
@@ -124,7 +124,7 @@ impl ByzantineNode {
                 let body = codec::encode(&(Ristretto::SUITE_ID, SIGMA, helped.place, session, value));
                 let to = message.member;
                 let info = ("keymesh repair sigma v1", ByteArray::from(helped.session), message.author, to);
-                let false_one = self.seal(around, &message, &to, &codec::encode(&info), &body);
+                let false_one = self.seal(&message, &to, &codec::encode(&info), &body);
                 RepairContent::Sigma(false_one.unwrap_or(sealed))
             }
             content => content,
@@ -146,19 +146,8 @@ impl ByzantineNode {
         u8::try_from(place + 1).ok()
     }
 
-    fn seal(
-        &mut self,
-        around: &Around<'_>,
-        message: &RepairMessage,
-        to: &NodeId,
-        info: &[u8],
-        body: &[u8],
-    ) -> Option<Vec<u8>> {
-        let state = around.replica.document(&message.tenant.into())?.tenant()?;
-        let key = match self.one_time.get(&(message.attempt, *to)) {
-            Some(key) => *key,
-            None => SealingPublic::from_bytes(state.nodes.get(to)?.sealing).ok()?,
-        };
+    fn seal(&mut self, message: &RepairMessage, to: &NodeId, info: &[u8], body: &[u8]) -> Option<Vec<u8>> {
+        let key = *self.one_time.get(&(message.attempt, *to))?;
         Some(sealing::seal_to(&key, info, &[], body, &mut self.rng))
     }
 }

@@ -13,7 +13,6 @@ use keymesh_wire::fleet::Application;
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::sign::Identity;
-use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::Millis;
 
 use super::platform::Ended;
@@ -23,7 +22,6 @@ use crate::model::{Match, Rule};
 use crate::people::nonce;
 use crate::run::Report;
 use crate::workload::owners::OWNERS;
-use crate::world::World;
 use crate::{draw, panics};
 
 const FLEET: &str = "web";
@@ -56,9 +54,6 @@ impl Story {
         let facts = self.oracle.facts(&self.host.lock().world);
         let (&keyring, _) =
             facts.keyrings.iter().find(|(_, ring)| ring.class == CustodyClass::Quorum).expect("a keyring");
-        self.decide(&Body::AdoptLevel(LEVEL));
-        let is_raised = |world: &World| world.tenant(0, self.tenant).is_some_and(|state| state.level == Some(LEVEL));
-        assert!(self.host.lock().world.run_until(200_000, is_raised), "the tenant keeps its level");
         for body in [
             Body::TrustEvidence(cloud::issuer(None).to_trusted()),
             Body::SetFleet(NewFleet { term: TERM, ..cloud::fleet(FLEET, FLEET, keyring) }),

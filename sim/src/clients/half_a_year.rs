@@ -28,6 +28,7 @@ use keymesh_admin::{
     policy, role, root, tenant,
 };
 use keymesh_client::holder::HolderSecret;
+use keymesh_mesh::replica::Rises;
 use keymesh_wire::body::Role;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::statement::CheckedStatement;
@@ -62,7 +63,7 @@ pub(super) fn run_story(seed: u64, story: impl FnOnce(&mut Company) -> Kept) -> 
     panics::catch(|| {
         let _remembered = keymesh_wire::sign::signature_cache::scope();
         let mut world = World::new(seed, Plan::calm(LATER.end));
-        world.blocks_after = Some(Millis(0));
+        world.rises = Rises::Alone;
         fixture::explain_policies(&mut world);
         explain_policy(&mut world);
         let mut company = Company::new(seed, world);

@@ -4,7 +4,7 @@
 //! The provider can stop every operation. But a key that an admin reports as stored has to open with both committees, so it was not
 //! sealed to the provider alone (I11, I12).
 
-use keymesh_wire::time::Millis;
+use keymesh_mesh::replica::Rises;
 
 use super::operations::Operation;
 use super::{Circumstances, KEYRINGS, Lie, NODES, Story};
@@ -39,7 +39,7 @@ pub fn run(seed: u64) -> Result<Report, String> {
 
 fn hosted_tenant(seed: u64) -> Fixture {
     let mut world = World::new(seed, Plan::calm(NODES));
-    world.blocks_after = Some(Millis(0));
+    world.rises = Rises::Alone;
     let mut fixture = Fixture::found(world);
     let root = fixture.propose_committees(&[(&PROVIDER, 2, 0), (&CUSTOMER, 2, 0)]);
     fixture.await_root(root);

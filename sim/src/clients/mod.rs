@@ -137,6 +137,7 @@ impl Story {
         let leased = fixture.leased_keyring(0, "leased", Millis::seconds(300), None);
         let keyrings = [leased, fixture.quorum_keyring(0, "quorum")];
         let keys = keyrings.map(|keyring| fixture.key(0, keyring, "first").1.to_vec());
+        fixture.raise();
         let Fixture { world, mesh, tenant, admins, launcher, .. } = fixture;
         let mut rng = stream(0);
         let liar = Liar::new(&world, draw::place(&mut rng, NODES), (mesh, &admins[0]), stream(1));

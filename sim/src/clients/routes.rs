@@ -295,7 +295,7 @@ impl Door<'_> {
             leases: replica.leases(now),
             audit_sequence: self.world.node(self.node).disk.audit().len() as u64,
             warnings: Vec::new(),
-            conditions: Some(Vec::new()),
+            conditions: Vec::new(),
         })
     }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use keymesh_mesh::custody::message::CustodyMessage;
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::replica::{Channel, Effect, Input, Replica, ReplicaConfig, ReplyTo, Step, Stored, TenantCreators};
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::NodeId;
@@ -101,8 +102,7 @@ impl Cluster {
             mesh: self.mesh.id().into(),
             clock_tolerance: Millis::seconds(60),
             refresh_after: None,
-            blocks_after: Some(Millis(0)),
-            level_since: WallTime(0),
+            rises: Rises::Alone,
             tenant_keys: None,
             tenant_creators: TenantCreators::Anyone,
         };

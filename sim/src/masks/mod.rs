@@ -8,6 +8,7 @@ mod thief;
 use std::collections::BTreeSet;
 
 use keymesh_mesh::recovery::RecoveryCall;
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::state::layout::lone_provider;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, MaskScope, Reshare};
@@ -87,7 +88,7 @@ impl Company {
     /// Panics if that fails.
     pub fn new(seed: u64) -> Self {
         let mut world = World::new(seed, Plan::calm(NODES));
-        world.blocks_after = Some(Millis(0));
+        world.rises = Rises::Alone;
         let mut fixture = Fixture::found(world);
         let root = fixture.propose_root(&[0, 1, 2, 3, 4], 3, 1);
         fixture.await_root(root);

@@ -9,6 +9,7 @@
 use std::fs;
 use std::sync::Arc;
 
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::replica::{Channel, Effect, Input, Replica, ReplicaConfig, Step, Stored, TenantCreators};
 use keymesh_wire::body::{Body, MeshGenesis, NodeCard, Placement, Revocation, Subject, TenantGenesis};
 use keymesh_wire::ids::{MeshId, NodeId};
@@ -123,8 +124,7 @@ pub fn measure(seed: u64, nodes: usize, history: usize, kept: &mut Kept) -> Opti
             mesh,
             clock_tolerance: Millis::seconds(2),
             refresh_after: None,
-            blocks_after: None,
-            level_since: WallTime(0),
+            rises: Rises::Never,
             tenant_keys: None,
             tenant_creators: TenantCreators::Anyone,
         };

@@ -51,6 +51,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{
@@ -348,7 +349,7 @@ impl Run {
             for _ in 0..if seated { 2 } else { 0 } {
                 lies.push(Attack::IN_REPAIRS[draw::place(&mut rng, Attack::IN_REPAIRS.len())]);
             }
-            if self.world.blocks_after.is_some() && draw::chance(&mut rng, 500) {
+            if self.world.rises != Rises::Never && draw::chance(&mut rng, 500) {
                 lies.push(Attack::IN_BLOCKS[draw::place(&mut rng, Attack::IN_BLOCKS.len())]);
             }
             self.world.corrupt(attacker, lies);

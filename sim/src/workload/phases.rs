@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::releasable;
 use keymesh_wire::body::{Body, CommitteeSpec, MeshGenesis, NewNamespace, NewPolicy, Role, Scope, TenantGenesis};
@@ -51,25 +52,18 @@ impl Run {
         let mut schedule = super::stream(&scenario, u64::from(u32::MAX) - 2);
         let period = Millis(draw::between(&mut schedule, 20_000, 240_000));
         world.refresh_after = draw::chance(&mut schedule, 500).then_some(period);
-        // A separate stream, so that these draws do not affect any others.
-        let mut rng = super::stream(&scenario, u64::from(u32::MAX) - 3);
+        // In half of the runs, rights become final. In some of these, the nodes first write documents of a lower level, as they
+        // are stored. Disasters and fleets need the newest rules.
         let is_newest = scenario.needs_newest_rules();
-        if draw::chance(&mut rng, 250) && !is_newest {
-            world.earlier = (0..world.size()).filter(|_| draw::chance(&mut rng, 400)).collect();
-            world.monitor.coverage.count("meshes of two versions");
-        }
-        // In half of the runs, rights become final: usually at once, and otherwise some time after all nodes support
-        // blocks, as for documents that are older than the software. In some runs, the nodes first agree on blocks of an
-        // earlier level. Disasters and fleets need the newest rules.
         let mut rng = super::stream(&scenario, u64::from(u32::MAX) - 4);
-        let after = Millis(draw::between(&mut rng, 1_000, 120_000));
-        world.blocks_after = (draw::chance(&mut rng, 500) || is_newest).then_some(after);
-        if !world.earlier.is_empty() || (draw::chance(&mut rng, 300) && !is_newest) {
-            world.level_since = WallTime(u64::MAX);
+        if draw::chance(&mut rng, 500) || is_newest {
+            world.rises = Rises::Alone;
+        }
+        if draw::chance(&mut rng, 400) && !is_newest {
             world.level = match draw::between(&mut rng, 0, 9) {
                 0..=4 => Level(2),
                 5..=6 => Level(3),
-                _ => LEVEL,
+                _ => Level(1),
             };
         }
         // The empty text applies to a scope whose first policy still waits for a block.

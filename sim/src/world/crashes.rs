@@ -87,8 +87,7 @@ impl World {
             mesh,
             clock_tolerance: CLOCK_TOLERANCE,
             refresh_after: self.refresh_after,
-            blocks_after: self.blocks_after,
-            level_since: self.level_since,
+            rises: self.rises,
             tenant_keys: None,
             tenant_creators: TenantCreators::Anyone,
         };

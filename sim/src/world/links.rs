@@ -42,15 +42,12 @@ impl World {
     }
 
     /// Passes a frame to a node, which came over a connection or through a relay.
-    fn deliver(&mut self, from: usize, to: usize, channel: Channel, bytes: Vec<u8>) {
+    pub fn deliver(&mut self, from: usize, to: usize, channel: Channel, bytes: Vec<u8>) {
         if !self.lets_through(to, from, channel, &bytes) {
             return;
         }
         let sender = self.nodes[from].id();
         match channel {
-            // Nodes of an earlier version do not support these protocols.
-            Channel::Repair | Channel::Compare | Channel::Relay | Channel::Ballots
-                if self.earlier.contains(&from) || self.earlier.contains(&to) => {}
             Channel::Spread | Channel::Compare | Channel::Ballots => {
                 self.pass_input(to, Input::Spread { from: sender, frame: bytes })
             }
@@ -171,16 +168,12 @@ impl World {
             if wanted && running.linked.insert(id) {
                 self.trace.event(self.at, "up", of, &[id.as_bytes()]);
                 self.pass_input(of, Input::PeerUp(id));
-                self.pass_input(of, Input::Level { peer: id, level: self.level_of(who) });
+                self.pass_input(of, Input::Level { peer: id, level: self.level });
             } else if !wanted && running.linked.remove(&id) {
                 self.trace.event(self.at, "down", of, &[id.as_bytes()]);
                 self.pass_input(of, Input::PeerDown(id));
             }
         }
-    }
-
-    fn level_of(&self, node: usize) -> Level {
-        if self.earlier.contains(&node) { Level(1) } else { self.level }
     }
 
     /// Lets all nodes announce the newest level to each other, as after the upgrade of the last one.
@@ -191,8 +184,7 @@ impl World {
             let linked: Vec<NodeId> =
                 self.nodes[of].running.iter().flat_map(|running| &running.linked).copied().collect();
             for peer in linked {
-                let Some(who) = self.route(of, &peer) else { continue };
-                self.pass_input(of, Input::Level { peer, level: self.level_of(who) });
+                self.pass_input(of, Input::Level { peer, level: LEVEL });
             }
         }
     }

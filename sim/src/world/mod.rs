@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::release::{GrantError, ReleaseRequest};
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::replica::{Channel, Effect, Input, Replica, ReplicaConfig, ReplyTo, Step, Stored};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::Submitted;
@@ -22,7 +23,7 @@ use keymesh_wire::secret::{Secret32, SecretBytes};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::{LEVEL, Level};
-use keymesh_wire::time::{BootTime, Millis, WallTime};
+use keymesh_wire::time::{BootTime, Millis};
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 
@@ -215,15 +216,9 @@ pub struct World {
     epochs: BTreeMap<(usize, RootId, u8), u32>,
     /// Age of a sharing at which custodians request a new epoch.
     pub refresh_after: Option<Millis>,
-    /// Time for which all nodes of a tenant must run software that supports blocks before there are any; `None` for
-    /// never.
-    pub blocks_after: Option<Millis>,
-    /// The time from which on all nodes run the present software. Only older documents have to wait for `blocks_after`.
-    pub level_since: WallTime,
+    pub rises: Rises,
     /// The level that nodes announce to each other, until [`World::upgrade`].
     pub level: Level,
-    /// Nodes that do not support the protocols added after commit cbd1a4e.
-    pub earlier: BTreeSet<usize>,
     /// True if custodians without a connection reach each other through common peers.
     pub has_relays: bool,
     /// Time of the next scheduled change of a flapping link.
@@ -284,13 +279,11 @@ impl World {
             nodes,
             places,
             routes: BTreeMap::new(),
-            earlier: BTreeSet::new(),
             has_relays: false,
             lost_shares: BTreeSet::new(),
             epochs: BTreeMap::new(),
             refresh_after: None,
-            blocks_after: None,
-            level_since: WallTime(0),
+            rises: Rises::Never,
             level: LEVEL,
             turn: None,
             outcomes: BTreeMap::new(),

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use keymesh_mesh::gossip::{Message, greeting};
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::replica::{Effect, Input, Replica, ReplicaConfig, ReplyTo, Step, Stored, TenantCreators, Write};
 use keymesh_wire::body::{Body, EditOp, MeshGenesis, NodeCard, Person};
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId, Nonce, StatementId};
@@ -123,8 +124,7 @@ fn start(operators: &[Identity; 3], me: Identity) -> (Node, DocumentId) {
         mesh: MeshId::from(genesis.id()),
         clock_tolerance: Millis::seconds(30),
         refresh_after: None,
-        blocks_after: Some(Millis(0)),
-        level_since: WallTime(0),
+        rises: Rises::Alone,
         tenant_keys: None,
         tenant_creators: TenantCreators::Anyone,
     };

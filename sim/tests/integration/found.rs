@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::custody::slot::Slot;
+use keymesh_mesh::replica::Rises;
 use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::fixture::{Fixture, is_live};
 use keymesh_sim::network_conditions::{Latency, NetworkConditions};
@@ -178,7 +179,7 @@ fn ciphertexts_are_fetched_from_a_displaced_node_if_only_it_has_them() {
 fn a_root_proposed_while_the_first_block_is_made_becomes_live() {
     let conditions = NetworkConditions { latency: Latency::even(10, 20), ..NetworkConditions::CALM };
     let mut world = World::new(5, Plan { conditions, ..Plan::calm(4) });
-    world.blocks_after = Some(Millis(0));
+    world.rises = Rises::Alone;
     let mut fixture = Fixture::found(world);
     let mut roots = Vec::new();
     // The delay decides which of the statements are in the first block.

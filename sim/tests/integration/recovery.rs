@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::recovery::RecoveryCall;
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::state::Document;
 use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::disk::Reach;
@@ -11,7 +12,6 @@ use keymesh_sim::holders;
 use keymesh_sim::world::{Plan, World};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, Reshare};
 use keymesh_wire::ids::{KeyId, NodeId, RootId, StatementId};
-use keymesh_wire::time::Millis;
 
 /// The first custodians.
 const FORMER: [usize; 5] = [0, 1, 2, 3, 4];
@@ -31,7 +31,7 @@ struct Vault {
 impl Vault {
     fn new(seed: u64) -> Self {
         let mut world = World::new(seed, Plan::calm(8));
-        world.blocks_after = Some(Millis(0));
+        world.rises = Rises::Alone;
         let mut fixture = Fixture::found(world);
         let root = fixture.propose_root(&FORMER, 3, 1);
         fixture.await_root(root);

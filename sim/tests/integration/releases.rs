@@ -3,6 +3,7 @@
 use crate::ready_mesh::{LEASE, ReadyMesh, enrolled};
 use keymesh_mesh::custody::message::{LeaseRequest, RefusalCode, Verdict};
 use keymesh_mesh::custody::partial::decide_lease;
+use keymesh_mesh::replica::Rises;
 use keymesh_mesh::state::TenantState;
 use keymesh_sim::agents::{Agent, Instance};
 use keymesh_sim::fixture::{Fixture, POLICY};
@@ -209,7 +210,7 @@ fn leases_are_renewed_while_a_policy_of_another_namespace_changes_20_times_per_s
     let lease = Millis::seconds(2);
     let mut mesh = ReadyMesh::on(Fixture::with_root(10, Plan::calm(5), 3, 1), lease);
     let tenant = mesh.fixture.tenant;
-    mesh.fixture.world.blocks_after = Some(Millis(0));
+    mesh.fixture.world.rises = Rises::Alone;
     mesh.fixture.world.restart_all();
     let is_raised = mesh.fixture.world.run_until(60_000, |world| {
         (0..world.size()).all(|node| world.tenant(node, tenant).is_some_and(TenantState::is_at_level_3))

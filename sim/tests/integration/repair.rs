@@ -3,6 +3,8 @@
 
 use keymesh_mesh::custody::message::{CustodyMessage, RepairContent, RepairMessage};
 use keymesh_mesh::custody::slot::Slot;
+use keymesh_mesh::repair::{RepairFrame, RepairKey};
+use keymesh_mesh::replica::Channel;
 use keymesh_sim::byzantine::Attack;
 use keymesh_sim::disk::Rot;
 use keymesh_sim::fixture::Fixture;
@@ -18,14 +20,7 @@ use minicbor::bytes::ByteVec;
 const LOSER: usize = 4;
 
 fn with_root(seed: u64, nodes: usize) -> (Fixture, RootId) {
-    of_two_versions(seed, nodes, &[])
-}
-
-/// Like [`with_root`], where some nodes lack the protocol with one-time keys.
-fn of_two_versions(seed: u64, nodes: usize, earlier: &[usize]) -> (Fixture, RootId) {
-    let mut world = World::new(seed, Plan::calm(nodes));
-    world.earlier.extend(earlier);
-    let mut fixture = Fixture::found(world);
+    let mut fixture = Fixture::found(World::new(seed, Plan::calm(nodes)));
     let root = fixture.propose_root(&[0, 1, 2, 3, 4], 3, 1);
     fixture.await_root(root);
     fixture.set_up();
@@ -227,8 +222,8 @@ fn a_repair_waits_until_there_are_enough_helpers() {
     comes_right(fixture);
 }
 
-/// Creates a repair message that a node signs in its own name.
-fn step(fixture: &Fixture, from: usize, member: NodeId, sharing: EpochRef, content: RepairContent) -> CustodyMessage {
+/// Creates a repair message that a node signs in its own name, with one-time keys of the first three nodes and of itself.
+fn step(fixture: &Fixture, from: usize, member: NodeId, sharing: EpochRef, content: RepairContent) -> RepairFrame {
     let identity = &fixture.world.node(from).identity;
     let message = RepairMessage {
         suite: Suite::V1,
@@ -239,7 +234,10 @@ fn step(fixture: &Fixture, from: usize, member: NodeId, sharing: EpochRef, conte
         author: identity.principal(),
         content,
     };
-    CustodyMessage::Repair(vec![ByteVec::from(Verified::sign(message, identity).bytes().to_vec())])
+    let secret = fixture.world.node(from).identity.sealing();
+    let keys =
+        [0, 1, 2, from].map(|node| RepairKey::sign(&message, &secret, &fixture.world.node(node).identity)).into();
+    RepairFrame { envelopes: vec![ByteVec::from(Verified::sign(message, identity).bytes().to_vec())], keys }
 }
 
 /// Returns the number of responses of node 1 to the three requests of a repair by node `from`.
@@ -249,7 +247,7 @@ fn answers(fixture: &mut Fixture, from: usize, member: NodeId, sharing: EpochRef
     let before = steps(fixture);
     for content in [RepairContent::Ask, RepairContent::Choose(helpers.clone()), RepairContent::Gather(helpers)] {
         let message = step(fixture, from, member, sharing, content);
-        fixture.world.send_custody(from, 0, message);
+        fixture.world.deliver(from, 0, Channel::Repair, message.to_bytes());
     }
     fixture.world.run(500);
     steps(fixture) - before - 3
@@ -257,7 +255,7 @@ fn answers(fixture: &mut Fixture, from: usize, member: NodeId, sharing: EpochRef
 
 #[test]
 fn only_current_custodians_get_help_in_repairs() {
-    let (mut fixture, root) = of_two_versions(5, 7, &[0, 1, 2, 3, 4, 5, 6]);
+    let (mut fixture, root) = with_root(5, 7);
     let id = |fixture: &Fixture, node: usize| fixture.world.node(node).id();
     let now = sharing(&fixture, root);
     let member = id(&fixture, LOSER);
@@ -297,30 +295,22 @@ fn only_current_custodians_get_help_in_repairs() {
 
 #[test]
 fn responses_to_one_member_are_rate_limited() {
-    let (mut fixture, root) = of_two_versions(6, 5, &[0, 1, 2, 3, 4]);
+    let (mut fixture, root) = with_root(6, 5);
     let now = sharing(&fixture, root);
     let member = fixture.world.node(LOSER).id();
     let given: u64 = (0..40).map(|_| answers(&mut fixture, LOSER, member, now)).sum();
     assert!((15..=30).contains(&given), "{given}");
 }
 
-#[test]
-fn shares_are_restored_in_a_mesh_with_two_versions() {
-    for earlier in [&[LOSER][..], &[0, 1], &[0, 1, 2, 3], &[0, 1, 2, 3, LOSER]] {
-        let (mut fixture, _) = of_two_versions(7, 5, earlier);
-        let before = share(&fixture, LOSER);
-        lose(&mut fixture, LOSER);
-        assert!(repaired(&mut fixture, 10_000), "{earlier:?}");
-        fixture.world.run(1_000);
-        assert_eq!(share(&fixture, LOSER), before);
-        comes_right(fixture);
-    }
-}
-
 /// Otherwise, a custodian could make the others seal to long-term keys that an attacker may steal later.
 #[test]
-fn custodians_that_support_one_time_keys_do_not_seal_to_long_term_keys() {
+fn custodians_do_not_seal_to_long_term_keys() {
     let (mut fixture, root) = with_root(8, 5);
     let (member, now) = (fixture.world.node(LOSER).id(), sharing(&fixture, root));
-    assert_eq!(answers(&mut fixture, LOSER, member, now), 0);
+    let (ask, steps) = (step(&fixture, LOSER, member, now, RepairContent::Ask), "steps of repairs");
+    let before = fixture.world.monitor.coverage.of(steps);
+    fixture.world.send_custody(LOSER, 0, CustodyMessage::Repair(ask.envelopes.clone()));
+    fixture.world.deliver(LOSER, 0, Channel::Repair, RepairFrame { keys: Vec::new(), ..ask }.to_bytes());
+    fixture.world.run(500);
+    assert_eq!(fixture.world.monitor.coverage.of(steps), before + 1, "only the request itself");
 }

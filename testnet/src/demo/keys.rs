@@ -3,9 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest};
-use keymesh_agent::system;
+use keymesh_access::quorum::{BlindReleaseRequest, KeyRequest};
+use keymesh_client::keyfile::{self, KeyKind};
+use keymesh_client::system;
 use keymesh_wire::ids::{KeyId, TenantId};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::sealing::hybrid;

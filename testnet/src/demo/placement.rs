@@ -1,6 +1,6 @@
 //! Placement: a tenant's data is stored only on the nodes that its own document selects.
 
-use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::api::Blob;
 use keymesh_wire::ids::{DocumentId, TenantId};
 use serde_json::json;

@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
-use keymesh_agent::error::ClientError;
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::system;
+use keymesh_client::error::ClientError;
+use keymesh_client::keyfile::{self, KeyKind};
+use keymesh_client::system;
 use keymesh_wire::ids::{KeyId, TenantId};
 use serde_json::json;
 

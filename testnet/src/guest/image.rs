@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use data_encoding::BASE64URL_NOPAD;
-use keymesh_agent::client::Trust;
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::keys::{self, Class};
-use keymesh_agent::node_pool::{Candidate, NodePool, Times};
+use keymesh_access::keys::Class;
+use keymesh_access::node_pool::{Candidate, NodePool, Times};
+use keymesh_access::quorum::KeyRequest;
 use keymesh_agent::prompts::clone_check;
-use keymesh_agent::quorum::KeyRequest;
 use keymesh_agent::volume::{Token, TokenFields};
+use keymesh_client::client::Trust;
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::ids::{KeyId, TenantId};
 use keymesh_wire::request::Receipt;
 use serde_json::json;
@@ -230,7 +230,9 @@ impl Builder<'_> {
         };
         let (tenant, key): (TenantId, KeyId) = (parsed(self.tenant)?, parsed(key)?);
         let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
-        let got = keys::get(&fleet, &Arc::new(identity), &wanted, Class::Leased).map_err(|error| unexpected(&error))?;
+        let got = keymesh_access::Agent::new(fleet, Arc::new(identity))
+            .unchecked_key(&wanted, Class::Leased)
+            .map_err(|error| unexpected(&error))?;
         let token = Token::new(TokenFields {
             mesh,
             tenant,

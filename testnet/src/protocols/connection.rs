@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keymesh_agent::http::{self, Answer, Request};
+use keymesh_client::http::{self, Answer, Request};
 use rustls::client::Resumption;
 use rustls::crypto::aws_lc_rs;
 use rustls::time_provider::TimeProvider;

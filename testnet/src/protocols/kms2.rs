@@ -7,7 +7,7 @@ use axum::http::uri::PathAndQuery;
 use axum::http::{Request, Uri};
 use hyper::client::conn::http2::handshake;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use keymesh_agent::system;
+use keymesh_client::system;
 use keymesh_gateway::kms2::messages::{
     DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, StatusRequest, StatusResponse,
 };

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use aws_lc_rs::agreement::{ECDH_P256, PrivateKey, UnparsedPublicKey, agree};
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::BASE64URL_NOPAD;
-use keymesh_agent::http::Answer;
+use keymesh_client::http::Answer;
 use serde_json::{Value, json};
 
 use super::connection::{self, send_plain};

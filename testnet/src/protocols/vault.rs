@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use data_encoding::{BASE64, HEXLOWER};
-use keymesh_agent::http::Answer;
-use keymesh_agent::system;
+use keymesh_client::http::Answer;
+use keymesh_client::system;
 use serde_json::{Value, json};
 
 use super::connection::{self, TlsServer};

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::hmac;
 use data_encoding::{BASE64, HEXLOWER};
-use keymesh_agent::http::Answer;
-use keymesh_agent::system;
+use keymesh_client::http::Answer;
+use keymesh_client::system;
 use keymesh_wire::rfc3339;
 use serde_json::{Value, json};
 

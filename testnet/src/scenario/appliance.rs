@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use keymesh_agent::client::{Client, Trust};
+use keymesh_client::client::{Client, Trust};
 use keymesh_wire::ids::NodeId;
 use serde_json::Value;
 

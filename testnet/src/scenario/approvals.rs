@@ -66,7 +66,7 @@ const MESH: Step<Approvals> = Step {
         net.create_root(scenario.mesh.tenant()?, &["n1", "n2", "n3"], 2)?;
         net.set_up_releases(scenario.mesh.tenant()?)?;
         let keys = [scenario.mesh.keyring("volumes", Some(60))?.1, scenario.mesh.keyring("vault", None)?.1];
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         let net = &scenario.mesh.net;
         for name in ["lea", "mia"] {
             net.new_person(name)?;

@@ -231,7 +231,7 @@ const APPROVED: Step<Boot> = Step {
     title: "A policy requires an approval: the machine waits during its boot, and continues when Lea has approved",
     run: |scenario, report| {
         scenario.image(Family::InitramfsTools)?;
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         let net = &scenario.mesh.net;
         net.new_person("lea")?;
         let lea = format!("lea={}", net.key_of("lea").display());

@@ -204,7 +204,7 @@ const MESH: Step<Copies> = Step {
         net.create_root(scenario.mesh.tenant()?, &["n1", "n2", "n3"], 2)?;
         net.set_up_releases(scenario.mesh.tenant()?)?;
         scenario.keys = [scenario.mesh.keyring("volumes", Some(60))?.1, scenario.mesh.keyring("vault", None)?.1];
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         report.say("each machine has its own disk, which also contains the agent's key");
         Ok(())
     },

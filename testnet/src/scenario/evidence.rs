@@ -124,7 +124,7 @@ const MESH: Step<Evidence> = Step {
         net.create_root(tenant, &["n1", "n2", "n3"], 2)?;
         net.set_up_releases(tenant)?;
         let keys = [scenario.mesh.keyring("volumes", Some(60))?.1, scenario.mesh.keyring("vault", None)?.1];
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         Authority::make(&net.dir).map_err(TestnetError::io("write", &net.dir))?;
         let trust = |kind: &str, file: &str| {
             let file = net.dir.join(file).display().to_string();

@@ -180,7 +180,7 @@ const FOUNDED: Step<HalfAYear> = Step {
         net.create_root(scenario.mesh.tenant()?, &["n1", "n2", "n3"], 2)?;
         net.set_up_releases(scenario.mesh.tenant()?)?;
         (_, scenario.key) = scenario.mesh.keyring("vault", None)?;
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         let net = &scenario.mesh.net;
         let mut cards = Vec::new();
         for holder in HOLDERS.into_iter().chain(["safe"]) {

@@ -83,7 +83,7 @@ const MESH: Step<Halt> = Step {
         let (_, leased) = scenario.mesh.keyring("disks", Some(5))?;
         let (_, quorum) = scenario.mesh.keyring("vault", None)?;
         scenario.keys = [leased, quorum];
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         scenario.mesh.enrol("web", "i-0aaaaaaaaaaaaaaa1")?;
         scenario.are_released()?;
         report.say("ann and bob are the admins");

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use data_encoding::{BASE64_NOPAD, HEXLOWER, HEXUPPER};
-use keymesh_agent::system::random_bytes;
+use keymesh_client::system::random_bytes;
 
 use super::ScenarioSteps;
 use super::scenario_mesh::ScenarioMesh;

@@ -63,7 +63,7 @@ const MESH: Step<LongCut> = Step {
         let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
         net.create_root(tenant, &["aws-1", "aws-2", "gcp-1", "gcp-2", "azure-1"], 3)?;
         net.set_up_releases(tenant)?;
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         net.run_endorsed(tenant, &["tenant", "set", "--endorsements", "1"])?;
         scenario.mesh.keyring("vault", None)?;
         scenario.mesh.run_as_admin(&["key", "create", "payments/vault/shared"])?;

@@ -74,7 +74,7 @@ const MESH: Step<LostCustodians> = Step {
         let proposed = scenario.mesh.propose_root(&[FIVE])?;
         net.agree_on_root(tenant, &proposed)?;
         net.set_up_releases(tenant)?;
-        let took = scenario.mesh.make_rights_final()?;
+        let took = scenario.mesh.wait_block(1)?;
         report.say(format!("rights are final after at most {} ms", took.as_millis()));
         (_, scenario.key) = scenario.mesh.keyring("vault", None)?;
         scenario.mesh.enrol("web-1", INSTANCE)?;

@@ -5,9 +5,10 @@
 //! it, and within seconds every node names that custodian. False accusations are impossible: a valid partial of an
 //! honest custodian is refused as proof. A reshare replaces the dishonest custodian (I2, I5).
 
-use keymesh_agent::error::ClientError;
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::{quorum, system};
+use keymesh_access::quorum;
+use keymesh_client::error::ClientError;
+use keymesh_client::keyfile::{self, KeyKind};
+use keymesh_client::system;
 use keymesh_mesh::accusation::AccusationRejected;
 use keymesh_opening::Request;
 use keymesh_wire::api::{QuorumRelease, QuorumReleased};

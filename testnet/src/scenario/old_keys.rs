@@ -5,11 +5,9 @@
 //! signs as on the first day, with valid signatures, under the threshold of one that applied then. No command does
 //! that, so this scenario creates the statements itself and submits them to a node like any others.
 
-use std::fs;
-use std::path::Path;
 use std::time::Instant;
 
-use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, NewPolicy, Person, Role, RoleGrant, RoleRevocation, Scope};
 use keymesh_wire::ids::{DocumentId, PrincipalId, TenantId};
@@ -23,7 +21,7 @@ use crate::error::{TestnetError, promised};
 use crate::metadata::wall_now;
 use crate::report::Step;
 use crate::setup::Tenant;
-use crate::testnet::{TIMEOUT, Testnet, parsed};
+use crate::testnet::{Testnet, parsed};
 use crate::topology::{Place, THREE_NODES};
 
 /// State that the steps share.
@@ -38,7 +36,7 @@ impl ScenarioSteps for OldKeys {
     const NAME: &'static str = "old-keys";
     const ABOUT: &'static str = "the key of a removed founder has no power, whatever old state its statements name";
     const PLACES: &'static [Place] = &THREE_NODES;
-    const STEPS: &'static [Step<Self>] = &[MESH, FAULT, FINAL, GRANT, OLD_KEY, AFTER];
+    const STEPS: &'static [Step<Self>] = &[MESH, FINAL, GRANT, OLD_KEY, AFTER];
 
     fn new(net: Testnet) -> Self {
         Self { mesh: ScenarioMesh::new(net), before: Value::Null }
@@ -83,7 +81,7 @@ const FINAL: Step<OldKeys> = Step {
     name: "final",
     title: "The custodians have made everything so far final",
     run: |scenario, report| {
-        let took = scenario.mesh.make_rights_final()?;
+        let took = scenario.mesh.wait_block(1)?;
         report.say(format!("after at most {} ms", took.as_millis()));
         Ok(())
     },
@@ -156,41 +154,6 @@ fn submit_as_on_the_first_day(net: &Testnet, tenant: &Tenant, body: &Body) -> Re
     let taken: Result<Submitted, _> = net.nodes[0].client()?.post_json("/v1/statements", &submit);
     Ok(taken.map_or_else(|refused| refused.to_string(), |_| "taken".to_owned()))
 }
-
-/// Restarts the first node with this configuration.
-fn restart_with(net: &Testnet, config: &Path, text: &str) -> Result<(), TestnetError> {
-    fs::write(config, text).map_err(TestnetError::io("write", config))?;
-    net.stop(&[0], TIMEOUT);
-    net.start(&[0])?;
-    net.wait_connected(&net.all(), EQUAL).map(drop)
-}
-
-const FAULT: Step<OldKeys> = Step {
-    name: "fault",
-    title: "Without final rights, an old key has power: in another tenant, Ann's removes the admin who removed her",
-    run: |scenario, report| {
-        let net = &scenario.mesh.net;
-        // The tenant's only node never makes its rights final.
-        let config = net.nodes[0].dir.join("node.toml");
-        let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
-        restart_with(net, &config, &text.replace("refresh_after_ms", "final_after_ms = 0\nrefresh_after_ms"))?;
-        let ann = format!("--admin=ann={}", net.key_of("ann").display());
-        let line = ["tenant", "create", "other", &ann, "--endorsements=1", "--zones", "aws/eu-west-1a"];
-        let tenant = Tenant { name: "other", id: net.cli_as("ann").json(line)?.text("/tenant")?, admins: vec!["ann"] };
-        let bob = format!("bob={}", net.key_of("bob").display());
-        net.run_as_admin(&tenant, &["admin", "add", &bob])?;
-        let removed = net.run_as_admin(&tenant, &["admin", "remove", "ann"])?;
-        net.endorse_all(&removed, &["bob"])?;
-        let is_served = || -> Result<bool, TestnetError> {
-            Ok(net.cli_as("bob").with(["--tenant", &tenant.id]).run(["tenant", "show"])?.succeeded())
-        };
-        promised!(is_served()?, "bob, the only admin, cannot see the tenant");
-        let answer = submit_as_on_the_first_day(net, &tenant, &Body::RemoveAdmin(key(net, "bob")?.principal()))?;
-        promised!(!is_served()?, "the old key had no effect, so this scenario proves nothing: {answer}");
-        report.say("no user is left who can see or change anything there");
-        restart_with(net, &config, &text)
-    },
-};
 
 const OLD_KEY: Step<OldKeys> = Step {
     name: "old-key",

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, CommitteeSpec, RootSpec};
 use keymesh_wire::ids::{DocumentId, NodeId, RootId, StatementId, TenantId};
@@ -203,7 +203,7 @@ fn signed(
 ) -> Result<CheckedStatement, TestnetError> {
     let wrong = |what: String| TestnetError::Unexpected(format!("cannot sign as {person}: {what}"));
     let identity = keyfile::load(&net.key_of(person), KeyKind::Person).map_err(|error| wrong(error.to_string()))?;
-    let now = keymesh_agent::system::wall();
+    let now = keymesh_client::system::wall();
     CheckedStatement::sign(body, Some(DocumentId::from(tenant)), vec![parent], now, &identity)
         .map_err(|error| wrong(error.to_string()))
 }

@@ -223,7 +223,7 @@ pub(super) const MESH: Step<Recovery> = Step {
         let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
         net.create_root(tenant, &FORMER, 2)?;
         net.set_up_releases(tenant)?;
-        let took = scenario.mesh.make_rights_final()?;
+        let took = scenario.mesh.wait_block(1)?;
         report.say(format!("rights are final after at most {} ms", took.as_millis()));
         (_, scenario.key) = scenario.mesh.keyring("vault", None)?;
         scenario.mesh.enrol("web-1", INSTANCE)?;

@@ -99,7 +99,7 @@ const MESH: Step<ReplaceRoot> = Step {
         let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
         let (root, _) = net.create_root(tenant, &OLD, 3)?;
         net.set_up_releases(tenant)?;
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         report.say(format!("the old root: {root}"));
         Ok(())
     },

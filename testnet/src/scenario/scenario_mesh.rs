@@ -2,7 +2,6 @@
 //!
 //! All functions use the programs' own commands, and fail the step if a promise is broken.
 
-use std::fs;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -10,7 +9,6 @@ use serde_json::Value;
 use crate::error::{TestnetError, promised};
 use crate::instance::{Instance, Launch, NO_ANSWER};
 use crate::load::{KeyRequestResult, Load};
-use crate::metadata::wall_now;
 use crate::report::Observed;
 use crate::setup::Tenant;
 use crate::testnet::{TIMEOUT, Testnet};
@@ -131,28 +129,6 @@ impl ScenarioMesh {
         let tenant = self.tenant()?;
         let line: Vec<&str> = ["--tenant", &tenant.id].into_iter().chain(line.iter().copied()).collect();
         self.net.text_as(tenant.admins[0], &line)
-    }
-
-    /// Waits until rights are final. Nodes that ran an earlier version wait a day first; these are restarted with a
-    /// delay of one second instead. Returns how long it took after that.
-    pub fn make_rights_final(&self) -> Result<Duration, TestnetError> {
-        let at = self.run_as_admin(&["tenant", "show"])?.value["awaited_rights"]["at"].as_u64();
-        if at.is_none_or(|at| at <= wall_now().0) {
-            return self.wait_block(1);
-        }
-        for node in &self.net.nodes {
-            let config = node.dir.join("node.toml");
-            let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
-            let text = text.replace("refresh_after_ms", "final_after_ms = 1000\nrefresh_after_ms");
-            fs::write(&config, text).map_err(TestnetError::io("write", &config))?;
-        }
-        for node in self.net.all() {
-            self.net.stop(&[node], TIMEOUT);
-            self.net.start(&[node])?;
-        }
-        let took = self.wait_block(1)?;
-        self.net.wait_equal(&self.net.all(), EQUAL)?;
-        Ok(took)
     }
 
     /// Waits until the tenant has a block with at least this number.

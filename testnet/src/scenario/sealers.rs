@@ -41,7 +41,7 @@ impl ScenarioSteps for Sealers {
     const PLACES: &'static [Place] = &THREE_NODES;
     const NEEDS: &'static [(&'static str, &'static str)] =
         &[softhsm::PROGRAM, ("swtpm", "swtpm"), ("tpm2_pcrextend", "tpm2-tools"), ("systemd-creds", "systemd")];
-    const STEPS: &'static [Step<Self>] = &[MESH, PASSPHRASE, STOLEN, CREDENTIALS, TOKEN, PIN, KILLS, DAMAGE, EARLIER];
+    const STEPS: &'static [Step<Self>] = &[MESH, PASSPHRASE, STOLEN, CREDENTIALS, TOKEN, PIN, KILLS, DAMAGE];
 
     fn new(net: Testnet) -> Self {
         Self { mesh: ScenarioMesh::new(net), key: String::new() }
@@ -349,25 +349,6 @@ const DAMAGE: Step<Sealers> = Step {
         fs::write(&path, damaged).map_err(TestnetError::io("write", &path))?;
         scenario.fails(&[], 1, "checksum", report)?;
         fs::write(&path, whole).map_err(TestnetError::io("write", &path))?;
-        scenario.restart_by(r#"exec "$@""#)
-    },
-};
-
-const EARLIER: Step<Sealers> = Step {
-    name: "earlier",
-    title: "`keymesh node unpack` makes a plain key file, as earlier versions need it",
-    run: |scenario, _| {
-        scenario.mesh.net.stop(&[scenario.node()], TIMEOUT);
-        let cli = scenario.mesh.net.cli();
-        let unpacked = cli.json(["node", "unpack", "--config", &scenario.config()])?;
-        promised!(unpacked.truth("/key_decrypted")?, "the key file is still encrypted");
-        let former = scenario.path("former").join("node.key");
-        let identity = |path: &Path| -> Result<String, TestnetError> {
-            cli.json(["person".as_ref(), "show".as_ref(), path.as_os_str()])?.text("/principal")
-        };
-        let shown = scenario.protect(cli, &["--show"])?;
-        promised!(shown.value["protection"] == "none", "{}", shown.value);
-        promised!(identity(&scenario.key_file())? == identity(&former)?, "the node has another identity");
         scenario.restart_by(r#"exec "$@""#)
     },
 };

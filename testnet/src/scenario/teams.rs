@@ -86,7 +86,7 @@ const MESH: Step<Teams> = Step {
         ] {
             scenario.mesh.run_as_admin(line)?;
         }
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         report.say("ann and bob are the admins");
         Ok(())
     },

@@ -93,7 +93,7 @@ const MESH: Step<Turnover> = Step {
         let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
         net.create_root(tenant, &["n1", "n2", "n3"], 2)?;
         net.set_up_releases(tenant)?;
-        scenario.mesh.make_rights_final()?;
+        scenario.mesh.wait_block(1)?;
         (_, scenario.key) = scenario.mesh.keyring("vault", None)?;
         scenario.mesh.run_as_admin(&["machine", "forget", "--delay", "1s"])?;
         scenario.mesh.enrol("web-1", "i-0aaaaaaaaaaaaaaa1").map(drop)

@@ -1,17 +1,16 @@
-//! An upgrade: the nodes of a mesh are upgraded one by one from the released programs to today's, while instances keep
-//! requesting keys.
+//! An upgrade from 0.5.0: the nodes switch to today's program one by one, while machines and clients keep requesting keys.
 //!
-//! The agents stay at the released version until the end, because their owners upgrade them independently.
+//! Agents, gateways and the command line stay at 0.5.0 until the end, because their owners upgrade them independently.
 
 use std::fs;
 
-use serde_json::Value;
-
 use super::ScenarioSteps;
-use super::scenario_mesh::{EQUAL, ScenarioMesh, say_refused};
+use super::scenario_mesh::{EQUAL, ScenarioMesh};
 use crate::binaries::Binaries;
+use crate::clients::{CLUSTER, ClientSite};
 use crate::error::{TestnetError, promised};
 use crate::load::Load;
+use crate::protocols::RequestError;
 use crate::released;
 use crate::report::{Observed, Step};
 use crate::testnet::{TIMEOUT, Testnet};
@@ -25,19 +24,20 @@ const RETRY_SECONDS: u32 = 10;
 pub struct Upgrade {
     mesh: ScenarioMesh,
     today: Binaries,
+    site: Option<ClientSite>,
     /// A key of a leased keyring and one of a quorum keyring.
     keys: (String, String),
 }
 
 impl ScenarioSteps for Upgrade {
     const NAME: &'static str = "upgrade";
-    const ABOUT: &'static str = "a released mesh is upgraded to today's programs, node by node: every request succeeds";
+    const ABOUT: &'static str = "a mesh of 0.5.0 is upgraded to today's programs, node by node: every request succeeds";
     const PLACES: &'static [Place] = &THREE_NODES;
-    const STEPS: &'static [Step<Self>] = &[MESH, UPGRADED, BACK, FINAL, TOO_LATE];
+    const STEPS: &'static [Step<Self>] = &[MESH, FIRST, SHARES, UPGRADED, BACK, CLIENTS];
 
     fn new(net: Testnet) -> Self {
         let today = net.binaries.clone();
-        Self { mesh: ScenarioMesh::new(net), today, keys: Default::default() }
+        Self { mesh: ScenarioMesh::new(net), today, site: None, keys: Default::default() }
     }
 
     fn into_net(self) -> Testnet {
@@ -46,11 +46,11 @@ impl ScenarioSteps for Upgrade {
 }
 
 impl Upgrade {
-    /// Restarts a node with another program, or with the mesh's if `program` is `None`.
-    fn restart(&mut self, node: usize, program: Option<&Binaries>) -> Result<(), TestnetError> {
+    /// Restarts a node with another program.
+    fn restart(&mut self, node: usize, program: &Binaries) -> Result<(), TestnetError> {
         let net = &mut self.mesh.net;
         net.stop(&[node], TIMEOUT);
-        net.nodes[node].program = program.map(|program| program.keymesh.clone());
+        net.nodes[node].program = Some(program.keymesh.clone());
         net.start(&[node])?;
         let all = net.all();
         net.wait_connected(&all, EQUAL)?;
@@ -58,11 +58,18 @@ impl Upgrade {
         Ok(())
     }
 
-    /// Verifies that all requests have succeeded so far, and that the instance gets a key that was created just now.
+    /// Verifies that all requests have succeeded so far, that the instance gets a key that was created just now, and that the
+    /// gateways serve each client.
     fn expect_uninterrupted(&self, report: &mut Observed, name: &str) -> Result<(), TestnetError> {
         let made = self.mesh.run_as_admin(&["key", "create", &format!("payments/vault/{name}")])?.text("/key")?;
         self.mesh.net.wait_equal(&self.mesh.net.all(), EQUAL)?;
         self.mesh.released(&self.mesh.net.all(), &made, "quorum")?;
+        let site = self.site.as_ref().ok_or_else(|| TestnetError::Unexpected("no gateway runs".to_owned()))?;
+        site.wait_answering(&self.mesh.net)?;
+        for client in site.settings.clients()? {
+            let failed = |error: RequestError| TestnetError::Unexpected(format!("{}: {error}", client.name()));
+            client.use_key().map_err(failed)?;
+        }
         let load = self.mesh.load()?;
         load.expect_no_failures()?;
         let given = load.given();
@@ -71,15 +78,14 @@ impl Upgrade {
     }
 }
 
-/// Returns the protocol level that each node reports.
-fn levels(net: &Testnet) -> Result<Vec<String>, TestnetError> {
-    let of = |node: usize| Ok(format!("{} at level {}", net.nodes[node].place.name, net.status(node)?.level));
-    net.all().into_iter().map(of).collect()
+/// Lets custodians replace their shares, which needs all of them.
+fn refresh(scenario: &Upgrade) -> Result<(), TestnetError> {
+    scenario.mesh.run_as_admin(&["root", "refresh", "--wait"]).map(drop)
 }
 
 const MESH: Step<Upgrade> = Step {
     name: "mesh",
-    title: "Three nodes, a tenant, keys, and two instances that request them, all with the released programs",
+    title: "Three nodes, a tenant, two machines that request keys, and gateways with clients, all with 0.5.0",
     run: |scenario, report| {
         let released = released::programs(&scenario.today)?;
         scenario.mesh.net.use_programs(released);
@@ -95,83 +101,82 @@ const MESH: Step<Upgrade> = Step {
         let all = net.all();
         let agents =
             (scenario.mesh.instance()?.agent_at(net, &all, RETRY_SECONDS), second.agent_at(net, &all, RETRY_SECONDS));
-        report.say(levels(net)?.join(", "));
+        scenario.site = Some(ClientSite::start(net, scenario.mesh.tenant()?)?);
         scenario.mesh.load = Some(Load::start(vec![
             ("web-1", agents.0, scenario.keys.0.clone(), "leased"),
             ("web-2", agents.1, scenario.keys.1.clone(), "quorum"),
         ]));
+        scenario.expect_uninterrupted(report, "before")
+    },
+};
+
+const FIRST: Step<Upgrade> = Step {
+    name: "first",
+    title: "The first node switches to today's program, and both command lines administer the mesh of two versions",
+    run: |scenario, report| {
+        let (released, today) = (scenario.mesh.net.binaries.clone(), scenario.today.clone());
+        scenario.restart(0, &today)?;
+        for (programs, name) in [(today, "by-today"), (released, "by-release")] {
+            scenario.mesh.net.use_programs(programs);
+            refresh(scenario)?;
+            scenario.expect_uninterrupted(report, name)?;
+        }
+        Ok(())
+    },
+};
+
+const SHARES: Step<Upgrade> = Step {
+    name: "shares",
+    title: "A node of each version loses its share, and gets it back from the others",
+    run: |scenario, report| {
+        for (node, name) in [(0, "repaired-today"), (2, "repaired-release")] {
+            let net = &mut scenario.mesh.net;
+            let slots = net.nodes[node].dir.join("data/slots");
+            let shares = || fs::read_dir(&slots).map(Iterator::count).map_err(TestnetError::io("read", &slots));
+            promised!(shares()? > 0, "{} has no share", slots.display());
+            net.stop(&[node], TIMEOUT);
+            fs::remove_dir_all(&slots).map_err(TestnetError::io("remove", &slots))?;
+            net.start(&[node])?;
+            net.wait("the repair", TIMEOUT, || Ok(if shares()? > 0 { Ok(()) } else { Err("no share".to_owned()) }))?;
+            net.wait_connected(&net.all(), EQUAL)?;
+            scenario.expect_uninterrupted(report, name)?;
+        }
         Ok(())
     },
 };
 
 const UPGRADED: Step<Upgrade> = Step {
     name: "upgraded",
-    title: "The nodes switch to today's program one by one, then users switch to today's command line",
+    title: "The other nodes switch one by one",
     run: |scenario, report| {
-        let today = scenario.today.clone();
-        for (node, name) in [(0, "first"), (1, "second"), (2, "third")] {
-            scenario.restart(node, Some(&today))?;
-            report.say(levels(&scenario.mesh.net)?.join(", "));
+        for (node, name) in [(1, "second"), (2, "third")] {
+            scenario.restart(node, &scenario.today.clone())?;
             scenario.expect_uninterrupted(report, name)?;
         }
-        scenario.mesh.net.use_programs(today);
-        scenario.expect_uninterrupted(report, "fourth")
+        refresh(scenario)
     },
 };
 
 const BACK: Step<Upgrade> = Step {
     name: "back",
-    title: "One node returns to the released program, serves, and is upgraded again",
+    title: "One node returns to 0.5.0, serves, and is upgraded again",
     run: |scenario, report| {
-        let released = released::programs(&scenario.today)?;
-        scenario.restart(1, Some(&released))?;
+        scenario.restart(1, &scenario.mesh.net.binaries.clone())?;
         scenario.mesh.released(&[1], &scenario.keys.1, "quorum")?;
-        scenario.expect_uninterrupted(report, "fifth")?;
-        scenario.restart(1, None)?;
-        scenario.expect_uninterrupted(report, "sixth")
+        scenario.expect_uninterrupted(report, "returned")?;
+        scenario.restart(1, &scenario.today.clone())?;
+        scenario.expect_uninterrupted(report, "again")
     },
 };
 
-const FINAL: Step<Upgrade> = Step {
-    name: "final",
-    title: "Rights become final once no node has been downgraded for a day (here: a second)",
+const CLIENTS: Step<Upgrade> = Step {
+    name: "clients",
+    title: "The gateways and the command line switch to today's programs",
     run: |scenario, report| {
-        let took = scenario.mesh.make_rights_final()?;
-        report.say(format!("{} ms after the last node started", took.as_millis()));
-        let status: Value = scenario.mesh.run_as_admin(&["status"])?.value;
-        let documents = status["documents"].as_array().into_iter().flatten();
-        let blocks: Vec<&Value> = documents.filter(|held| held["name"] == "acme").map(|held| &held["nodes"]).collect();
-        promised!(
-            blocks.iter().all(|nodes| nodes["n1"]["block"].as_u64() >= Some(1)),
-            "the status does not show the block: {blocks:?}"
-        );
-        scenario.expect_uninterrupted(report, "seventh")
-    },
-};
-
-const TOO_LATE: Step<Upgrade> = Step {
-    name: "too-late",
-    title: "The released program no longer serves the tenant; the other nodes continue, and so does the upgraded node",
-    run: |scenario, report| {
-        let released = released::programs(&scenario.today)?;
-        let config = scenario.mesh.net.nodes[2].dir.join("node.toml");
-        let text = fs::read_to_string(&config).map_err(TestnetError::io("read", &config))?;
-        let known = text.replace("final_after_ms = 1000\n", "");
-        fs::write(&config, known).map_err(TestnetError::io("write", &config))?;
-        let net = &mut scenario.mesh.net;
-        net.stop(&[2], TIMEOUT);
-        net.nodes[2].program = Some(released.keymesh);
-        match net.start(&[2]) {
-            Ok(_) => {
-                let refused = scenario.mesh.refused(&[2], &scenario.keys.1, "quorum")?;
-                say_refused(report, "the released program", &refused);
-            }
-            Err(error) => report.say(format!("the released program does not start: {error}")),
+        scenario.mesh.net.use_programs(scenario.today.clone());
+        for gateway in scenario.site.iter_mut().flat_map(|site| &mut site.gateways) {
+            gateway.start(&scenario.mesh.net, CLUSTER.name)?;
         }
-        scenario.mesh.released(&[0, 1], &scenario.keys.1, "quorum")?;
-        fs::write(&config, text).map_err(TestnetError::io("write", &config))?;
-        scenario.restart(2, None)?;
-        scenario.mesh.released(&[2], &scenario.keys.1, "quorum")?;
-        Ok(())
+        scenario.expect_uninterrupted(report, "after")
     },
 };

@@ -364,6 +364,26 @@ fn a_machine_that_knows_later_operators_follows_a_restore_and_gets_the_header_of
 }
 
 #[test]
+fn a_node_that_later_operators_admitted_does_not_restart_while_another_is_down() {
+    const STEPS: &str = r#"
+        for name in bob cem; do keymesh person new $name --out $name.key; done
+        add() { keymesh admin add --mesh $1=$1.key "${@:2}"; }
+        add bob; add cem; add cem --as bob.key
+        keymesh node join mesh.genesis --name n4 --zone aws/eu-west-1b --listen 127.0.0.1:7540 > n4.log 2>&1 &
+        until [ -e n4/invite.json ]; do sleep 1; done
+        for operator in bob cem; do keymesh node add n4/invite.json --as $operator.key; done
+        crash n1
+        for _ in {1..30}; do
+            if command keymesh node can-restart --config n4/node.toml --wait 1s > answer; then cat answer; exit 1; fi
+            ! grep -q 'not connected to n1$' answer || break
+        done
+        grep 'not connected to n1$' answer
+        crash n4
+        command keymesh node can-restart --config n4/node.toml"#;
+    manual::run(168, &[&quickstart(), STEPS].join("\n"));
+}
+
+#[test]
 fn a_holder_answers_a_confirmed_recovery_whose_signers_are_no_majority_any_more() {
     let said = manual::run(
         58,

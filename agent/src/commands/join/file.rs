@@ -95,11 +95,8 @@ impl Source {
                 format!("{} is not a file from `keymesh machine add` or `keymesh fleet add`: {what}", path(&self.file)),
             )
         };
-        let content = CarriedText::decode(&self.content);
-        let content = content.map_err(|error| match error.is_binary() {
-            true => wrong("it is not text; a launch ticket is for `enrol --ticket`".to_owned()),
-            false => wrong(error.to_string()),
-        })?;
+        let content = CarriedText::decode(&self.content)
+            .map_err(|error| wrong(format!("{error}; a launch ticket is for `enrol --ticket`")))?;
         if content.expose_str().contains("\"keymesh_invitation\"") {
             return Err(wrong("it is an invitation, for `keymesh join` or `keymesh node join`".to_owned()));
         }

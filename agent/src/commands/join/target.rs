@@ -75,9 +75,7 @@ impl Target {
                 return Err(Failure::new(Status::Refused, text));
             }
         };
-        // Scripts for released versions name temporary disks by their paths, without an option.
-        let needs_option = self.purpose != Purpose::Volume || name.path().is_none();
-        if is_temporary == Some(true) && needs_option && !self.may_be_temporary {
+        if is_temporary == Some(true) && !self.may_be_temporary {
             return Err(Failure::new(Status::Refused, name.warn_of_loss()));
         }
         Ok(Some(Attached { device, is_temporary: is_temporary.unwrap_or(self.may_be_temporary) }))

@@ -20,8 +20,6 @@ use keymesh_wire::limits;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::HeaderCopy;
-#[doc(hidden)]
-pub use crate::released::volume_header_copy_nodes::*;
 
 /// The maximum number of pages that the agent reads from one node.
 const MAX_PAGES: usize = 1024;

@@ -27,8 +27,6 @@ use serde::Deserialize;
 use super::file_system::FileSystem;
 use super::fstab;
 use super::partition::{Partition, RESERVED, run};
-#[doc(hidden)]
-pub use crate::released::volume_root_boot_partition::*;
 
 /// Size of the partition, enough for three or four kernels with their initramfs.
 pub(super) const SIZE: u64 = 512 << 20;

@@ -11,9 +11,6 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 
-#[doc(hidden)]
-pub use crate::released::volume_root_install_header::*;
-
 /// Space that `cryptsetup` needs behind the file system while it moves the data. The header permanently takes the first
 /// half.
 pub const ROOM: u64 = 32 << 20;

@@ -37,9 +37,6 @@ use file_system::{FileSystem, Kind};
 pub use install_header::{HEADER, ROOM};
 use plan::{Plan, Stage};
 
-#[doc(hidden)]
-pub use crate::released::volume_root::*;
-
 mod blocks;
 pub mod boot_partition;
 pub mod dracut;

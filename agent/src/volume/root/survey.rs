@@ -11,8 +11,6 @@ use super::file_system::{FileSystem, Kind};
 use super::partition::{Partition, run};
 use super::{ROOM, shrink};
 use crate::device::unescape;
-#[doc(hidden)]
-pub use crate::released::volume_root_survey::*;
 
 /// The root of a running machine.
 #[derive(Debug)]

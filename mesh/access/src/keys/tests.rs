@@ -8,8 +8,9 @@ use keymesh_client::client::Trust;
 use keymesh_client::names::Candidate;
 use keymesh_client::pins::{self, Pins};
 use keymesh_wire::api::Membership;
-use keymesh_wire::error::AWAITS_APPROVAL;
+use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{KeyId, MeshId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::time::WallTime;
 use tempfile::TempDir;
@@ -240,7 +241,7 @@ fn find_class(second: Code, total: Duration) -> (Result<ReleasedKey, NodePoolErr
     let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone: None, times, memory: None, is_open: false };
     let (tenant, key) = (tenant(), KeyId::from_bytes([3; 32]));
     let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
-    let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum);
+    let got = find(pool, &wanted);
     (got, nodes.iter().map(|node| node.bodies("POST /v1/release").len()).sum())
 }
 
@@ -262,7 +263,8 @@ fn after_its_approval_an_agent_finds_the_class_of_the_key() {
         let (asked, statements) = (AtomicUsize::new(0), statements.clone());
         FakeNode::start(node, move |talk, call, body| match call {
             "POST /v1/quorum-release" if asked.fetch_add(1, Ordering::Relaxed) < rounds => {
-                Reply::error_with(Code::Unavailable, AWAITS_APPROVAL)
+                let error = WireError::because(Code::Unavailable, Reason::AwaitsApproval);
+                Reply::Json(error.code.status(), serde_json::to_vec(&error).expect("JSON"))
             }
             "POST /v1/quorum-release" => Reply::error(Code::Refused),
             _ => talk.honest(call, body, &statements),
@@ -274,7 +276,7 @@ fn after_its_approval_an_agent_finds_the_class_of_the_key() {
     let pool = NodePool { candidates, trust: Trust::Mesh(mesh), zone: None, times, memory: None, is_open: false };
     let (tenant, key) = (tenant(), KeyId::from_bytes([3; 32]));
     let wanted = KeyRequest { mesh, tenant, key, version: None, root: None, receipt: Receipt::default() };
-    let got = find(&pool, &Arc::new(identity(5)), &wanted, Class::Quorum).expect("a key");
+    let got = find(pool, &wanted).expect("a key");
     assert_eq!(got.class(), Class::Leased);
 }
 
@@ -290,4 +292,11 @@ fn a_fallback_may_be_silent_but_its_invalid_answer_is_reported() {
     let all = failures.each_ref().map(ToString::to_string);
     assert_eq!(warnings_about(&failures, &[]), all);
     assert_eq!(warnings_about(&failures, &[address]), all[2..]);
+}
+
+/// Gets a key of an unknown class for a new key slot.
+fn find(pool: NodePool, wanted: &KeyRequest) -> Result<ReleasedKey, NodePoolError> {
+    let agent = Agent::new(pool, Arc::new(identity(5)));
+    let request = CheckedRequest { agent: &agent, wanted, check: Check::NewSlot, known: &Known::default() };
+    request.find(Class::Quorum).map(|(got, _)| got)
 }

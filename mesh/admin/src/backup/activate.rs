@@ -10,7 +10,6 @@ use std::path::PathBuf;
 
 use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::document::RestoreRules;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{MeshId, NodeId, PrincipalId, StatementId, TenantId};
@@ -31,7 +30,6 @@ use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::connect::{self, FetchedDocument, Reader};
 use crate::session::env::{Door, Env};
 use crate::session::names::principal_names;
-use crate::session::node_levels::common_level;
 use crate::session::saved::{forget_voters, remember_card};
 use crate::session::{equal_proposal, known_admins};
 use crate::tenant::placement::placement;
@@ -84,13 +82,6 @@ pub(super) fn activate_with<R: 'static>(
     }
     if !unrestored.is_empty() || !continues_on(&held.document, &cards) {
         ensure_no_newer_keys(env, &held.document, (&tenants, &unrestored), &cards)?;
-    }
-    if let Some(upgrade) =
-        upgraded.values().next().filter(|_| common_level(env, &doors) < Rule::RESTORES_RETURN_TO_THE_BACKUP.level())
-    {
-        return Err(AdminError::usage(format!(
-            "the new nodes have to run this version; nothing was changed. {upgrade}"
-        )));
     }
     let state = held.mesh();
     let previous = state.nodes.values().filter(|old| cards.iter().all(|card| card.node != old.node));

@@ -29,7 +29,7 @@ pub fn of_node(name: &str, status: &Status, serving: &BTreeSet<NodeId>) -> Optio
     if is_cut_off(others.len() + 1, unreached.len()) {
         return Some(Outdated::CutOff { node: name.to_owned(), unreached });
     }
-    let is_behind = status.conditions.iter().flatten().any(|condition| condition.code == BEHIND);
+    let is_behind = status.conditions.iter().any(|condition| condition.code == BEHIND);
     is_behind.then(|| Outdated::Behind { node: name.to_owned() })
 }
 

@@ -19,10 +19,6 @@ use crate::session::env::Env;
 pub fn require(env: &Env, card: Option<&Path>, committee: Option<u8>) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    if !tenant.is_in_use(&Body::RequireBackup(None)) {
-        return Err(AdminError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name))
-            .hint(format!("first run: keymesh tenant upgrade {}", tenant.name)));
-    }
     let required = card.map(|card| requirement(tenant, card, committee)).transpose()?;
     changes.add(env, &Body::RequireBackup(required.clone()))?;
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {

@@ -71,7 +71,7 @@ pub(super) fn resubmit_except(
     let own_rules = rules::read(context).map_err(|source| AdminError::file(rules::path(context), "read", source))?;
     let (mut signed, mut unknown) = (Vec::new(), waive.iter().collect::<Vec<_>>());
     for Place { held, doors, names } in places.read {
-        let mut changes = ChangeSet::on(held, doors, signer.clone()).without_journal();
+        let mut changes = ChangeSet::on(held, doors, signer.clone()).repeating_journal();
         let mut denials = sign_again(env, &mut changes, &journal, &names)?;
         let document = &changes.held.document;
         let lost = rules::lost(&own_rules, document, env.now()).into_iter();

@@ -8,11 +8,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use keymesh_advisor::effects::Warning;
-use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::token_rules::login_warnings;
 use keymesh_wire::body::{Body, ClientOperation, ClientProtocol, Credential, NewClient, Scope};
 use keymesh_wire::gateway::INDEX_KEY;
-use keymesh_wire::ids::KeyId;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::secret::SecretBytes;
 
@@ -32,7 +30,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::clock;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
+use crate::session::level_gate::ensure_administered;
 use crate::session::names::{self, principal_names};
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::sealing::{KeyBytes, Material};
@@ -97,7 +95,7 @@ pub fn plan_for_host(
     let certificates = add.certificate.iter().map(|path| certificate::read(path, env.now()));
     let certificates = certificates.collect::<Result<Vec<_>, _>>()?.concat();
     let changes = ChangeSet::on_part(env, PartialTenant::for_sealing(env)?)?;
-    ensure_newest_rules(env, changes.held.tenant())?;
+    ensure_administered(changes.held.tenant())?;
     let (mut changes, place) = Place::find(env, changes, &add.keyring, add.root.as_deref())?;
     changes.held.load_clients()?;
     let known = changes.held.tenant().client(&place.keyring, &name).map(|client| client.new.clone());
@@ -109,8 +107,7 @@ pub fn plan_for_host(
     add.check_credentials(env, &client, known.is_none())?;
     place.check_root(changes.held.tenant(), client.protocol)?;
     let mut missing_keys = Vec::new();
-    let names_index = names_index(changes.held.tenant(), &client);
-    client.index = place.index_key(&mut changes.held, names_index)?;
+    client.index = place.index_key(&mut changes.held)?;
     if client.index.is_none() {
         missing_keys.push(INDEX_KEY.to_owned());
     }
@@ -125,13 +122,6 @@ pub fn plan_for_host(
     let gateways = gateways.collect();
     let host = host.unwrap_or("GATEWAY").to_owned();
     register(env, add, changes, Checked { place, client, known, certificates, missing_keys, gateways, host })
-}
-
-/// Returns true if registrations in this tenant can name the key for attributes. Nodes of earlier releases cannot read such
-/// registrations.
-fn names_index(tenant: &PartialState, client: &NewClient) -> bool {
-    let index = Some(client.index.unwrap_or(KeyId::from_bytes([0; KeyId::LEN])));
-    tenant.is_in_use(&Body::AddClient(NewClient { index, ..client.clone() }))
 }
 
 /// Signs everything that the client needs.
@@ -157,7 +147,6 @@ fn register(
             client.keys.push(key);
         }
     }
-    client.index = client.index.filter(|_| names_index(changes.held.tenant(), &client));
     if add.creates_secret(&client, known.is_none()) {
         issued.create_secret(&*env.platform, client.protocol);
     }

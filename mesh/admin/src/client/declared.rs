@@ -69,7 +69,7 @@ impl Client {
             operations: self.operations.iter().copied().collect(),
             hourly: self.hourly,
             until,
-            index: place.index_key(part, true)?,
+            index: place.index_key(part)?,
         };
         let mut missing_keys = Vec::from_iter(client.index.is_none().then(|| INDEX_KEY.to_owned()));
         if client.keys.is_empty() && has_own_key(self.protocol) {

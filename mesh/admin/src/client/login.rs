@@ -1,6 +1,5 @@
 //! Clients that log in with an issuer's tokens instead of a secret.
 
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{ClientProtocol, LoginRule, NewClient};
 use keymesh_wire::time::Millis;
 
@@ -8,7 +7,6 @@ use super::add::Registration;
 use super::configuration::Configuration;
 use crate::error::AdminError;
 use crate::issuer::rule;
-use crate::session::final_rights::needs_upgrade;
 use crate::session::partial_tenant::PartialTenant;
 
 /// Kubernetes replaces a pod's token within an hour, although it can be valid for a year.
@@ -51,9 +49,6 @@ pub(super) fn rule_after(
 
 impl LoginOptions {
     fn applied_to(&self, known: Option<&LoginRule>, part: &PartialTenant) -> Result<LoginRule, AdminError> {
-        if !part.tenant().has(Rule::CLIENTS_LOG_IN_WITH_TOKENS) {
-            return Err(needs_upgrade(part.tenant()));
-        }
         let missing = |flag| AdminError::usage(format!("logins with tokens need {flag}"));
         let issuer = self.issuer.as_ref().or(known.map(|known| &known.tokens.issuer));
         let audience = self.audience.as_ref().or(known.map(|known| &known.audience));

@@ -111,8 +111,8 @@ impl Place {
     ///
     /// Everyone who may create keys there could have created another key with this name. So the clients' present
     /// registrations decide, as far as they can name a key (`is_named`).
-    pub fn index_key(&self, part: &mut PartialTenant, is_named: bool) -> Result<Option<KeyId>, AdminError> {
-        if !is_named || self.new.is_some() {
+    pub fn index_key(&self, part: &mut PartialTenant) -> Result<Option<KeyId>, AdminError> {
+        if self.new.is_some() {
             return self.find_key(part, INDEX_KEY);
         }
         let clients = part.tenant().loaded_clients().get(&self.keyring).into_iter().flat_map(BTreeMap::values);

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use keymesh_advisor::fleets::PRICE_OF_LOANS;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, KeyState, Loan, Owner, OwnerChange, ReplacedAgents};
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
@@ -19,7 +18,6 @@ use crate::session::change_set::ChangeSet;
 use crate::session::clock;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::format::{list_words, printable};
 use crate::text::names::key_path;
@@ -105,9 +103,6 @@ pub fn grant(env: &Env, requests: &[&DiskRequest]) -> Result<Plan, AdminError> {
 pub fn lend(env: &Env, key: &str, borrower: &str, lasts: Millis) -> Result<Plan, AdminError> {
     // The statement has to build on all earlier loans, which an overview does not show.
     let mut part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
-    if !part.tenant().has(Rule::DISKS_HAVE_SUCCESSORS) {
-        return Err(needs_upgrade(part.tenant()));
-    }
     let key = part.find_key(key)?;
     let (known, path) = (part.tenant().key(&key).expect("it was found"), key_path(part.tenant(), &key));
     if known.state > KeyState::Suspended {

@@ -5,13 +5,11 @@ use std::path::Path;
 
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::expiry::Stage;
-use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::snp::{Family, Firmware};
 use keymesh_mesh::evidence::tdx::{Exception, Lockout, PlatformName};
 use keymesh_mesh::evidence::{
     CertificateError, Trusted, describe, is_azure_intermediate, is_needed, read_trusted, recognise,
 };
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot};
 use keymesh_wire::ids::{BlobHash, StatementId};
 use keymesh_wire::moment::TimeInput;
@@ -28,7 +26,6 @@ use crate::session::change_set::ChangeSet;
 use crate::session::clock;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, needs_upgrade};
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::Render;
 use crate::text::one_of::OneOf;
@@ -199,32 +196,14 @@ pub fn firmware(env: &Env, lowest: Firmware, allow_milan: bool) -> Result<TrustP
     }
     let (name, mut file) = (Path::new("--amd-firmware"), CertificateFile::empty(EvidenceKind::SnpReport));
     file.add(name, lowest.to_trusted(), None)?;
-    partial_tenant::with(env, NodeSelection::First, |part| {
-        if !part.tenant().has(Rule::SNP_PLATFORMS_ARE_CHECKED) {
-            if lowest.family != lowest.family.of_root() {
-                return Err(needs_upgrade(part.tenant()));
-            }
-            env.warn(WarningKind::WeakProtection, "under this tenant's rules, the entry covers all models with the same root, and neither the firmware at a \
-                 machine's launch nor aliases in its memory are checked; see `keymesh tenant upgrade`",
-            );
-        }
-        trust(env, part, name, &file)
-    })
+    partial_tenant::with(env, NodeSelection::First, |part| trust(env, part, name, &file))
 }
 
 fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) -> Result<TrustPlan, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let (kind, tenant) = (file.kind, changes.held.tenant());
-    if kind > EvidenceKind::AwsInstanceIdentity {
-        ensure_final_rights(env, tenant)?;
-    }
-    if file.roots.iter().any(|(root, _)| is_too_new(tenant, kind, root)) {
-        return Err(needs_upgrade(tenant));
-    }
     // Admins can endorse a renewer's file, which fleets need. They do not use Google's certificates.
-    let can_endorse = file.kind != EvidenceKind::GcpIdentityToken
-        && tenant.has(Rule::KEYS_HAVE_OWNERS)
-        && tenant.is_admin(&changes.signer.principal());
+    let can_endorse = file.kind != EvidenceKind::GcpIdentityToken && tenant.is_admin(&changes.signer.principal());
     let endorses = |root: &[u8]| can_endorse && tenant.unendorsed_roots().contains(&BlobHash::of(root));
     let is_known =
         |(root, _): &&(Vec<u8>, Trusted)| tenant.evidence_roots().contains_key(&BlobHash::of(root)) && !endorses(root);
@@ -241,9 +220,6 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
     let (mut roots, mut new, mut lockouts) = (roots_of(tenant, kind), Vec::new(), Vec::new());
     for entry @ (root, _) in unknown {
         let body = Body::TrustEvidence(EvidenceRoot { kind, certificate: root.clone() });
-        if kind.is_confidential() && !tenant.is_in_use(&body) {
-            return Err(needs_upgrade(tenant));
-        }
         let is_needed =
             endorses(root) || is_needed(kind, &roots, root, env.now()).map_err(|problem| invalid(path, &problem))?;
         certificates.push(report(entry, is_needed, !is_needed));
@@ -272,12 +248,6 @@ fn trust(env: &Env, part: PartialTenant, path: &Path, file: &CertificateFile) ->
     Ok(Draft::of(env, changes).warn(lockouts).send(NodeSelection::All, |_, sent| {
         OneOf::Usual(sent.outcome(trust.describe(sent.is_effective())).facts(trust))
     }))
-}
-
-/// Returns true if the tenant's custodians would use an intermediate as an anchor, or would ignore an exception.
-fn is_too_new(tenant: &PartialState, kind: EvidenceKind, root: &[u8]) -> bool {
-    !tenant.has(Rule::INTERMEDIATES_ARE_HELD) && is_azure_intermediate(kind, root)
-        || !tenant.has(Rule::RATINGS_HAVE_EXCEPTIONS) && Exception::from_trusted(root).is_some()
 }
 
 /// Returns a warning if a certificate has expired. It is no error, because a provider's file can contain valid ones, too.
@@ -374,7 +344,6 @@ impl Render for AlreadyTrusted {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_mesh::state::TenantState;
 
     use super::*;
     use crate::testing::golden::{assert_json_matches, assert_matches};
@@ -395,22 +364,6 @@ mod tests {
         };
         assert_json_matches("evidence-trust", &report(true));
         assert_matches("evidence-trust-already", &AlreadyTrusted::new(report(false)));
-    }
-
-    #[test]
-    fn intermediates_and_exceptions_need_level_5() {
-        use keymesh_clouds::{KeyType, Signer};
-        use keymesh_wire::ids::{MeshId, TenantId};
-        let mut tenant =
-            TenantState::empty(TenantId::from_bytes([9; 32]), MeshId::from_bytes([1; 32]), "acme".into(), 1);
-        let (azure, root) = (EvidenceKind::AzureAttestedDocument, Signer::root("root", KeyType::P256));
-        let exception = b"tdx-exception 00806F050000 2027-06-30T00:00:00Z";
-        for level in [4, 5] {
-            tenant.level = Some(keymesh_wire::suite::Level(level));
-            assert!(!is_too_new(&tenant, azure, root.der()));
-            assert_eq!(is_too_new(&tenant, azure, root.authority("issuer", KeyType::P256).der()), level < 5);
-            assert_eq!(is_too_new(&tenant, EvidenceKind::TdxQuote, exception), level < 5);
-        }
     }
 
     #[test]

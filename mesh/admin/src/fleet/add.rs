@@ -7,7 +7,6 @@ use std::path::Path;
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::fleets::{Obstacle, PRICE_OF_INHERITANCE, root_kind, rule_in_words, who_can_enrol};
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceRoot, FleetCloud, Inheritance, Issuer, NewFleet, Transfer};
 use keymesh_wire::ids::{KeyringId, PrincipalId};
 use serde_json::json;
@@ -22,7 +21,7 @@ use crate::report::fleets::DefinitionReport;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, needs_upgrade, settled_document};
+use crate::session::final_rights::settled_document;
 use crate::session::names;
 use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::session::partial_tenant::{PartialTenant, excerpts};
@@ -107,10 +106,6 @@ impl Checked {
         let name = names::new_name(&name_in(name))?;
         // A definition replaces only those that its author has seen.
         let mut part = PartialTenant::of_document(settled_document(env, None, NodeSelection::All)?);
-        ensure_final_rights(env, part.tenant())?;
-        if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
-            return Err(needs_upgrade(part.tenant()));
-        }
         let (in_force, undecided) = (InForce::of(excerpts::whole(part.tenant())?, &name), part.undecided()?);
         let mut changes = ChangeSet::on_part(env, part)?;
         changes.leave_to_command(|warning| matches!(warning, Warning::FleetClosed { .. }));
@@ -132,9 +127,6 @@ impl Checked {
         let before = tenant.inheritance.get(&self.new.name).copied();
         let after = inherit.map_or(before, |InheritAfter(after)| after);
         if after != before {
-            if !tenant.has(Rule::DISKS_HAVE_SUCCESSORS) {
-                return Err(needs_upgrade(tenant));
-            }
             self.changes.add(env, &Body::SetInheritance(Inheritance::new(&self.new.name, after)))?;
             self.notes.push(format!("note: {}", rule_in_words(after)));
             self.notes.extend(after.iter().flat_map(|_| PRICE_OF_INHERITANCE).map(|price| format!("WARNING: {price}")));

@@ -4,7 +4,6 @@ use keymesh_advisor::effects::{Warning, warning_lines};
 use keymesh_advisor::words;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::launcher_scope;
 use keymesh_wire::body::{Body, KeyState, Owner, OwnerChange, Role, Scope, fleet_of_launcher};
 use keymesh_wire::ids::KeyringId;
@@ -18,7 +17,6 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::names::{key_path, keyring_path};
 use crate::text::words::state_word;
@@ -38,9 +36,6 @@ pub struct NextOwner {
 pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, AdminError> {
     // The statement has to build on all earlier assignments, which an overview does not show.
     let mut part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
-    if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
-        return Err(needs_upgrade(part.tenant()));
-    }
     let key = part.find_key(text)?;
     let (known, path) = (part.tenant().key(&key).expect("it was found"), key_path(part.tenant(), &key));
     let (owner, OwnersPermit { policy, mut warnings, has_wider_permits }) = match next {

@@ -18,7 +18,6 @@ use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::time::moment;
@@ -65,7 +64,6 @@ fn run(
     let (target, changes) = partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let target = find(&mut changes.held)?;
-        ensure_newest_rules(env, changes.held.tenant())?;
         let now = changes.held.tenant().expiry(&target);
         let Some(until) = expires.filter(|until| now.is_none_or(|now| *until < now)) else { return Ok((target, None)) };
         changes.add(env, &set(target, until))?;

@@ -9,7 +9,6 @@ use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names;
 use crate::session::partial_tenant::{self};
 use crate::text::time::exact_span;
@@ -28,7 +27,6 @@ pub fn set(env: &Env, path: &str, age: Option<Millis>) -> Result<Plan, AdminErro
     partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let (scope, path) = (names::scope(changes.held.tenant(), path)?, path.to_owned());
-        ensure_newest_rules(env, changes.held.tenant())?;
         changes.add(env, &Body::SetMaxAge(MaxAge { scope, age }))?;
         Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
             let limit =

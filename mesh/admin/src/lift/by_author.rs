@@ -10,7 +10,7 @@ use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{add, ensure_final_rights};
+use super::add;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
@@ -30,7 +30,6 @@ const MAX_LISTED: usize = 8;
 pub fn by_author(env: &Env, text: &str) -> Result<Plan, AdminError> {
     // A single node could leave some out.
     let FetchedTenant { held, doors } = settled_document(env, None, NodeSelection::All)?;
-    ensure_final_rights(env, held.tenant())?;
     let author = author::find(&held.document, text)?;
     let refusals = Refusals::by(&held.document, held.tenant(), &author.principal);
     let lifted: Vec<StatementId> = refusals.own.keys().copied().collect();

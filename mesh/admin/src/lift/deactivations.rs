@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, Deactivations, KeyState};
 use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use keymesh_wire::limits::LIFT_TARGETS;
@@ -20,7 +19,7 @@ use crate::session::author;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{FetchedTenant, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::{needs_upgrade, settled_document};
+use crate::session::final_rights::settled_document;
 use crate::text::format::{abridged, count, printable};
 use crate::text::names::key_path;
 
@@ -29,9 +28,6 @@ pub fn by_author(env: &Env, text: &str) -> Result<Plan, AdminError> {
     // A single node could leave some out.
     let FetchedTenant { held, doors } = settled_document(env, None, NodeSelection::All)?;
     let (tenant, author) = (held.tenant(), author::find(&held.document, text)?);
-    if !tenant.has(Rule::DEACTIVATIONS_CAN_BE_UNDONE) {
-        return Err(needs_upgrade(tenant));
-    }
     let (who, name) = (author.principal, printable(&author.name));
     if tenant.admins.contains_key(&who) || tenant.grants.iter().any(|grant| grant.principal == who) {
         return Err(AdminError::usage(format!(

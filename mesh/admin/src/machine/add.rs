@@ -363,7 +363,7 @@ fn send(
     let sent = changes.raced().send(env, NodeSelection::All)?;
     steps.changes = Some(sent.outcome(format!("this {}", words.join("\nthis "))));
     needs.note_sent();
-    // Nodes of earlier versions accept conflicting policies. The next attempt merges them.
+    // Two nodes can accept conflicting policies. The next attempt merges them.
     let mut changed = policies.iter().filter_map(|scope| sent.held.tenant().policies().get(scope));
     if sent.is_effective() && changed.any(|heads| PolicyHead::are_in_conflict(heads)) {
         let what = "another command changed the policy at the same time";

@@ -13,7 +13,6 @@ use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::subject;
 use crate::text::format::count;
@@ -34,7 +33,6 @@ enum Forgotten {
 /// Sets the time after its revocation at which every instance is forgotten.
 pub fn set_delay(env: &Env, forget_after: Option<Millis>) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
-    ensure_newest_rules(env, changes.held.tenant())?;
     changes.add(env, &Body::ForgetInstances(Forgetting::After(forget_after)))?;
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
         let verb = sent.report().verb();
@@ -48,7 +46,7 @@ pub fn set_delay(env: &Env, forget_after: Option<Millis>) -> Result<Plan, AdminE
 
 /// Forgets revoked instances.
 pub fn now(env: &Env, named: &[String]) -> Result<Plan, AdminError> {
-    let instances = partial_tenant::with(env, NodeSelection::First, |part| revoked(env, part, named))?;
+    let instances = partial_tenant::with(env, NodeSelection::First, |part| revoked(part, named))?;
     let instances: Vec<String> = instances.into_iter().collect();
     let mut changes = ChangeSet::on_tenant(env)?;
     for batch in instances.chunks(FORGET_TARGETS) {
@@ -62,8 +60,7 @@ pub fn now(env: &Env, named: &[String]) -> Result<Plan, AdminError> {
 }
 
 /// Returns the full ids of the instances. All of them must be revoked.
-fn revoked(env: &Env, mut part: PartialTenant, named: &[String]) -> Result<BTreeSet<String>, AdminError> {
-    ensure_newest_rules(env, part.tenant())?;
+fn revoked(mut part: PartialTenant, named: &[String]) -> Result<BTreeSet<String>, AdminError> {
     let revocations = part.revocations()?;
     let mut instances = BTreeSet::new();
     for text in named {

@@ -14,7 +14,6 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::{clock, subject};
 use crate::text::format::count;
@@ -100,7 +99,6 @@ pub fn side_by_side(DetectedFork { known, shown, .. }: &DetectedFork) -> String 
 /// Accepts the next machine that requests a key.
 pub fn accept(env: &Env, text: &str) -> Result<Plan, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
-        ensure_final_rights(env, part.tenant())?;
         let alarmed = AlarmedInstance::of(&mut part, text)?;
         let seen = alarmed.forks().flat_map(|fork| [fork.known.time, fork.shown.time]).max();
         // With alarms, ignore everything up to the last of them; without, everything up to now. The time of the

@@ -16,7 +16,6 @@ use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, FetchedDocument};
 use crate::session::env::{Door, Env};
-use crate::session::final_rights::ensure_newest_mesh_rules;
 use crate::session::{names, presence};
 use crate::text::Render;
 use crate::text::format::{count, list_words};
@@ -35,7 +34,6 @@ pub fn list(env: &Env) -> Result<VoterList, AdminError> {
 /// Proposes that only these nodes vote. Without any, proposes that the mesh chooses them.
 pub fn propose(env: &Env, nodes: &[String]) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
-    ensure_newest_mesh_rules(&changes.held.document)?;
     let cards: Vec<NodeCard> = names::nodes(changes.held.mesh(), nodes)?.into_iter().cloned().collect();
     if cards.len() > limits::VOTERS {
         return Err(AdminError::usage(format!("at most {} nodes can vote; you named {}", limits::VOTERS, cards.len())));
@@ -80,7 +78,6 @@ struct NamedVoters {
 /// Proposes to declare voters permanently lost.
 pub fn declare_lost(env: &Env, nodes: &[String]) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
-    ensure_newest_mesh_rules(&changes.held.document)?;
     let mesh = changes.held.mesh().with_former_nodes();
     let cards: Vec<NodeCard> = names::nodes(&mesh, nodes)?.into_iter().cloned().collect();
     let lost: BTreeSet<NodeId> = cards.iter().map(|card| card.node).collect();

@@ -8,17 +8,16 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use keymesh_wire::body::{Body, NodeCard};
+use keymesh_wire::suite::LEVEL;
 use serde::Serialize;
 
 use super::{backups, first_block};
 use crate::error::AdminError;
 use crate::node::invite::{ensure_distinct, read_invite, wait_for_start};
 use crate::plan::{Draft, Procedure};
-use crate::report::founders::missing_signatures;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect;
 use crate::session::env::{Door, Env};
-use crate::session::node_levels::founders_adoption;
 use crate::session::saved::{remember_card, saved_nodes};
 use crate::text::format::count;
 
@@ -53,9 +52,8 @@ pub fn admit(env: &Env, invites: &[PathBuf]) -> Result<Procedure, AdminError> {
     let statements = changes.held.document.graph().entries();
     if let Some(genesis) = statements.first().filter(|_| statements.len() == 1)
         && genesis.statement.author() == changes.signer.principal()
-        && let Some(adoption) = founders_adoption(env, changes.doors())
     {
-        changes.add(env, &adoption)?;
+        changes.add(env, &Body::AdoptLevel(LEVEL))?;
     }
     for card in &cards {
         let state = changes.held.mesh();
@@ -91,9 +89,8 @@ pub fn admit(env: &Env, invites: &[PathBuf]) -> Result<Procedure, AdminError> {
         let is_reachable = |name: &str| cards.iter().any(|card| card.name == name && card.is_reachable());
         let warning = |(name, why): (&String, &String)| unverified_warning(name, why, is_reachable(name));
         let warnings: Vec<String> = unverified.iter().map(warning).collect();
-        let unsigned = missing_signatures(&sent.held.document).filter(|_| sent.is_effective());
         let outcome = sent.outcome(what).facts(AdmittedNodes { nodes: &cards, unverified });
-        Ok(Procedure::Done(outcome.warnings(&warnings).notes(unsigned)))
+        Ok(Procedure::Done(outcome.warnings(&warnings)))
     }))
 }
 

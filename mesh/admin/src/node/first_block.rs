@@ -9,7 +9,6 @@ use std::collections::BTreeMap;
 use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
 use keymesh_wire::api::{FirstBlock, Submitted};
-use keymesh_wire::error::Code;
 use keymesh_wire::ids::{MeshId, StatementId};
 use keymesh_wire::invite::prove_first_block;
 use keymesh_wire::secret::Secret32;
@@ -57,10 +56,8 @@ fn prove_at(
     let restores: Vec<StatementId> = held.document.followed_restores().collect();
     let proof = prove_first_block(secret, mesh, block, &restores);
     let first = FirstBlock { block, restores, proof };
-    let is_known = |client: &mut Client| match client.post_json::<_, Submitted>("/v1/first-block", &first) {
-        // Nodes of earlier versions follow the history that they get first.
-        Err(error) if error.code() == Some(Code::NotFound) => Ok(true),
-        answer => answer.map(|known| known.statements.contains(&block)),
+    let is_known = |client: &mut Client| {
+        client.post_json::<_, Submitted>("/v1/first-block", &first).map(|known| known.statements.contains(&block))
     };
     if is_known(&mut client)? {
         return Ok(());

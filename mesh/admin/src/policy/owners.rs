@@ -18,7 +18,6 @@ use super::test::{APPROVALS, made_up_key};
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::permits::{self, FOR_OWNERS};
 use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
 use crate::session::partial_tenant::PartialTenant;
 use crate::text::format::list_words;
 use crate::text::names::{key_path, scope_path};
@@ -48,9 +47,6 @@ pub fn ensure_permit(
     keyring: KeyringId,
     is_wanted: bool,
 ) -> Result<OwnersPermit, AdminError> {
-    if !part.tenant().has(Rule::KEYS_HAVE_OWNERS) {
-        return Err(needs_upgrade(part.tenant()));
-    }
     let (mut tenant, scope) = (part.tenant().assume_loaded().clone(), Scope::Keyring(keyring));
     tenant.put_key(FUTURE_KEY, Some(made_up_key(keyring, "")));
     let context = EvaluationContext::of_state(&Arc::new(DocumentState::Tenant(tenant)), env.now());

@@ -495,7 +495,7 @@ mod tests {
             ("a.json", "[\n3]", "a case is an object"),
             ("a.csv", "key,expect\na,b,c\n", "line 2: 3 columns, but the first line names 2"),
             ("a.csv", "key,,expect\na,b,c\n", "line 2: column 2 has a value and no name"),
-            ("a.csv", "PK\u{3}\u{4}", "a zip archive or an Office document"),
+            ("a.csv", "PK\u{3}\u{4}\u{14}\0", "not UTF-8 text"),
             ("a.txt", "permit (principal, action, resource);", "line 1: this is a policy, not a test file"),
             ("a.csv", "> key,expect\n> a,b\n", "quoted mail"),
             ("a.csv", "```csv\nkey,expect\na,b\n", "code fence"),

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::effects::Warning;
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_advisor::proposal::fate::{Closed, Fate, Fates, Outdated, contradicts};
 use keymesh_advisor::proposal::summary::describe;
@@ -112,10 +111,6 @@ fn endorse_in_documents(
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
             for warning in warnings[target].iter().filter(|warning| warning.needs_consent()) {
                 notes.push(printable(&format!("WARNING: {}: {warning}", short(target))));
-                // Released scripts find this one among the command's warnings.
-                if matches!(warning, Warning::SignatureRevives { .. }) {
-                    env.note_warning(WarningKind::WiderAccess, warning);
-                }
             }
             let unneeded = match body {
                 Some(Body::AddClient(new)) => Some(gateways::unneeded(changes.held.tenant(), new)),
@@ -232,8 +227,6 @@ fn why_refused(document: &Document, id: &StatementId) -> Option<Outdated> {
 pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated, tenant: Option<&String>) -> AdminError {
     let option = tenant.map(|name| format!(" --tenant {name}")).unwrap_or_default();
     let (id, body) = (short(&proposal.id()), proposal.body());
-    // Released scripts know this status for these.
-    let is_usage = outdated == Outdated::Overtaken || body.is_some_and(restores_admin);
     let what = format!("{id} was not endorsed: it {outdated}");
     let again = match body {
         _ if matches!(outdated, Outdated::Fulfilled { .. } | Outdated::NoClient) => String::new(),
@@ -242,8 +235,7 @@ pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated, tenant: O
             body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}{option}`"))
         ),
     };
-    let error = if is_usage { AdminError::usage(what) } else { AdminError::new(ErrorKind::Overtaken, what) };
-    error.hint(format!("its author runs `keymesh pending withdraw {id}`{again}"))
+    AdminError::new(ErrorKind::Overtaken, what).hint(format!("its author runs `keymesh pending withdraw {id}`{again}"))
 }
 
 /// Returns the command that makes a proposal, unless several commands can.
@@ -491,6 +483,7 @@ struct EndorsedProposal {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::effects::Warning;
     use keymesh_snapshots::assert_snapshot;
     use keymesh_wire::body::{KeyState, KeyStateChange, Person, Restore};
     use keymesh_wire::ids::{KeyId, KeyringId};

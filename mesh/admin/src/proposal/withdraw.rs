@@ -18,8 +18,6 @@ use crate::report::proposal::summary::describe;
 use crate::session::change_set::{BaseState as _, ChangeSet, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_mesh_rules;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names;
 use crate::session::places::Places;
 use crate::text::ids::short;
@@ -37,10 +35,6 @@ pub fn withdraw(env: &Env, text: &str) -> Result<Plan, AdminError> {
     };
     let mut holding = places.read.into_iter().filter(|place| place.document().graph().contains(&id));
     let Some(place) = holding.next() else { unreachable!("the id was found in one of these documents") };
-    match place.document().tenant() {
-        Some(tenant) => ensure_newest_rules(env, tenant)?,
-        None => ensure_newest_mesh_rules(place.document())?,
-    }
     let (proposal, withdrawn) = own_support(place.document(), &place.names, &signer.principal(), id)?;
     let what = describe(place.document(), &proposal, &place.names);
     let what = match withdrawn.contains(&proposal) {

@@ -1,10 +1,9 @@
-//! When the rights of a tenant become final, and when the newest rules apply to it.
+//! When the rights of a tenant become final.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use keymesh_wire::api::FinalityConditions;
 use keymesh_wire::ids::NodeId;
-use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
@@ -19,13 +18,11 @@ pub const FIRST_BLOCK_TIME: Millis = Millis::seconds(12);
 /// The condition under which the rights of a tenant become final.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Awaited {
-    /// The tenant needs a live root, because its nodes run a version that makes rights final only then.
-    Root,
     /// These nodes have to run a version that supports final rights.
     Nodes(BTreeSet<NodeId>),
     /// This time has to come. If it is past, the nodes are confirming the rights.
     Time(WallTime),
-    /// These nodes are configured never to agree.
+    /// These nodes are configured to agree only after an upgrade.
     Never(BTreeSet<NodeId>),
     /// No node reported a reason.
     Unknown,
@@ -55,7 +52,6 @@ impl Awaited {
     /// Explains in a sentence when rights become final, and what to do.
     pub fn describe(&self, names: &Names, now: WallTime) -> String {
         match self {
-            Self::Root => "They become final once the tenant has a live root: keymesh root create".to_owned(),
             Self::Nodes(missing) => {
                 let list = list_words(&names.list(missing));
                 format!(
@@ -72,14 +68,14 @@ impl Awaited {
                 let seconds = usize::try_from(now.distance(*at).0.div_ceil(1000)).unwrap_or(usize::MAX);
                 format!("They become final in {}; then try again", count(seconds, "second"))
             }
-            Self::Time(at) => format!(
-                "They become final at {}; until then, nodes can be downgraded to an earlier version. To change this \
-                 time, set `final_after_ms` in node.toml",
-                moment(*at)
-            ),
+            Self::Time(at) => {
+                format!("They become final at {}, or once the tenant's nodes run this version", moment(*at))
+            }
             Self::Never(nodes) => {
                 let list = list_words(&names.list(nodes));
-                format!("They never become final, because node.toml of {list} contains `final_after_ms = 0`")
+                format!(
+                    "They wait for `keymesh tenant upgrade`, because node.toml of {list} contains `final_after_ms = 0`"
+                )
             }
             Self::Unknown => {
                 "No node reports when they become final; `keymesh status` shows which nodes answer".to_owned()
@@ -90,7 +86,6 @@ impl Awaited {
     /// Reports the condition, with the names of nodes.
     pub fn report(&self, names: &Names) -> AwaitedReport {
         match self {
-            Self::Root => AwaitedReport::Root,
             Self::Nodes(missing) => AwaitedReport::Nodes { nodes: names.list(missing) },
             Self::Time(at) => AwaitedReport::Time { at: *at },
             Self::Never(nodes) => AwaitedReport::Configuration { nodes: names.list(nodes) },
@@ -103,64 +98,23 @@ impl Awaited {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "waits_for", rename_all = "kebab-case")]
 pub enum AwaitedReport {
-    Root,
     Nodes {
         nodes: Vec<String>,
     },
     Time {
         at: WallTime,
     },
-    /// These nodes are configured never to agree.
+    /// These nodes are configured to agree only after an upgrade.
     Configuration {
         nodes: Vec<String>,
     },
     Custodians,
 }
 
-/// The nodes that keep a document at the rules of an earlier version.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct AwaitedUpgrade {
-    /// Nodes that run an earlier version.
-    older_nodes: Vec<String>,
-    /// Nodes that do not answer, so that their version is unknown.
-    silent_nodes: Vec<String>,
-}
-
-impl AwaitedUpgrade {
-    /// Returns those of `nodes` that do not support this level, according to the levels that they reported.
-    pub fn new(nodes: &BTreeSet<NodeId>, level: Level, levels: &BTreeMap<NodeId, Level>, names: &Names) -> Self {
-        let (known, silent): (Vec<&NodeId>, Vec<&NodeId>) = nodes.iter().partition(|node| levels.contains_key(*node));
-        let older = known.into_iter().filter(|node| levels.get(*node).is_some_and(|known| *known < level));
-        Self { older_nodes: names.sorted(older), silent_nodes: names.sorted(silent) }
-    }
-
-    /// Returns true if all nodes support the level.
-    pub fn is_over(&self) -> bool {
-        self.older_nodes.is_empty() && self.silent_nodes.is_empty()
-    }
-
-    /// Names the nodes in a sentence. Without any, explains what else the tenant waits for.
-    pub fn describe(&self) -> String {
-        let Self { older_nodes, silent_nodes } = self;
-        let verb = |nodes: &[String], one: &'static str, several| if nodes.len() == 1 { one } else { several };
-        let older = format!("{} {} an earlier one", list_words(older_nodes), verb(older_nodes, "runs", "run"));
-        let silent = format!("{} {} not answer", list_words(silent_nodes), verb(silent_nodes, "does", "do"));
-        match (older_nodes.is_empty(), silent_nodes.is_empty()) {
-            (false, false) => format!("{older}, and {silent}"),
-            (false, true) => older,
-            (true, false) => silent,
-            (true, true) => "They do, and the new rules apply once none of them has been downgraded for a day; \
-                             `final_after_ms` in node.toml sets another time"
-                .to_owned(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use keymesh_mesh::state::authority::EVERY_DOCUMENT;
+
     use keymesh_snapshots::assert_snapshot;
-    use keymesh_wire::suite::LEVEL;
 
     use super::*;
 
@@ -182,24 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_earlier_versions_are_named() {
-        let node = |number: u8| NodeId::from_bytes([number; 32]);
-        let names = (1..=3).fold(Names::default(), |names, number| names.with(node(number), format!("n{number}")));
-        let described = |levels: &[(u8, Level)]| {
-            let levels = levels.iter().map(|(number, level)| (node(*number), *level)).collect();
-            AwaitedUpgrade::new(&(1..=3).map(node).collect(), EVERY_DOCUMENT, &levels, &names).describe()
-        };
-        assert_snapshot!(
-            "awaited-upgrades",
-            described(&[(1, LEVEL), (2, Level(2))]),
-            described(&[(1, Level(1)), (2, Level(2)), (3, LEVEL)]),
-            described(&[(3, LEVEL)]),
-            described(&[(1, LEVEL), (2, LEVEL), (3, LEVEL)])
-        );
-    }
-
-    #[test]
-    fn a_new_tenant_is_not_told_to_create_a_root() {
+    fn the_time_is_relative_only_if_it_is_near() {
         let (names, now) = (Names::default(), WallTime(1_790_000_000_000));
         let described = |at: u64| Awaited::Time(WallTime(at)).describe(&names, now);
         assert_snapshot!("awaited-rights", described(now.0), described(now.0 + 4001), described(now.0 + 86_400_000));

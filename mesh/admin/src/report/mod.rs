@@ -11,7 +11,6 @@ pub mod epoch_progress;
 pub mod fault_tolerance;
 pub mod final_rights;
 pub mod fleets;
-pub mod founders;
 pub mod generations;
 pub mod halts;
 pub mod handover;

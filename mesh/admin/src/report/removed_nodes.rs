@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::departures::{SeatedNode, Standing};
 use keymesh_wire::ids::NodeId;
-use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
@@ -16,8 +15,6 @@ use crate::text::natural_order::natural_key;
 
 /// Time for which reports list a removed node.
 const LISTED_FOR: Millis = Millis::seconds(90 * 24 * 3600);
-/// Nodes of earlier versions do not report which removed nodes they need, or leave out those of retired roots.
-const REPORTS_NEEDS: Level = Level(5);
 
 /// A removed node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -35,9 +32,6 @@ pub struct RemovedNode {
     /// The members that lack ciphertexts, which its disk may have.
     #[serde(skip)]
     pub(crate) lacking_members: Vec<String>,
-    /// True if a member is too old to report missing ciphertexts.
-    #[serde(skip)]
-    is_unchecked: bool,
 }
 
 /// Returns the nodes that were removed lately or that something still needs. `nodes` are the reports of the others.
@@ -64,7 +58,6 @@ pub fn removed_nodes(mesh: &Document, nodes: &[NodeReport], now: WallTime) -> Ve
                 needed_by: needed_by.into_iter().collect(),
                 tenants,
                 lacking_members: lacking_members.clone(),
-                is_unchecked: nodes.iter().any(|node| node.status().is_some() && node.missing_ciphertexts.is_none()),
             }
         })
         .collect();
@@ -110,10 +103,7 @@ pub(crate) fn lacking_ciphertexts<'n>(nodes: impl Iterator<Item = &'n NodeReport
 
 /// Returns true if all nodes of the mesh report which nodes they need.
 fn is_known(mesh: &Document, nodes: &[NodeReport]) -> bool {
-    let reports = |node: &NodeId| {
-        let status = nodes.iter().filter_map(NodeReport::status).find(|status| status.node == *node);
-        status.is_some_and(|status| status.level >= REPORTS_NEEDS)
-    };
+    let reports = |node: &NodeId| nodes.iter().filter_map(NodeReport::status).any(|status| status.node == *node);
     mesh.mesh()
         .is_some_and(|state| state.nodes.values().filter(|card| card.is_reachable()).all(|card| reports(&card.node)))
 }
@@ -158,12 +148,8 @@ pub fn erasable(removed: &[RemovedNode]) -> Option<String> {
     };
     let (erasable, unknown) = (names(true), names(false));
     if !erasable.is_empty() {
-        let doubt = match removed.iter().any(|node| node.is_unchecked) {
-            true => ", unless they have the last copy of a key, which only upgraded nodes can tell",
-            false => "",
-        };
         Some(format!(
-            "removed nodes that may be erased: {}{doubt}; reports stay incomplete unless admins have saved their logs: keymesh audit save --help",
+            "removed nodes that may be erased: {}; reports stay incomplete unless admins have saved their logs: keymesh audit save --help",
             list_words(&erasable)
         ))
     } else if !unknown.is_empty() {
@@ -219,7 +205,7 @@ mod tests {
     fn member(number: u8, needs: &[u8]) -> NodeReport {
         let mut report = NodeReport { missing_ciphertexts: Some(Vec::new()), ..answering(number, "aa", vec![]) };
         if let crate::report::status::NodeAnswer::Status { status, .. } = &mut report.answer {
-            (status.card, status.level) = (Some(node_card(number)), REPORTS_NEEDS);
+            status.card = Some(node_card(number));
             status.documents[0].needs_removed = needs.iter().map(|number| node_card(*number).node).collect();
         }
         report
@@ -246,10 +232,7 @@ mod tests {
         nodes[1].missing_ciphertexts = Some(vec![keymesh_wire::ids::TenantId::from_bytes([1; 32])]);
         let lacking = removed_nodes(&mesh().document, &nodes, WallTime(0));
         assert!(!lacking[0].may_be_erased);
-        nodes[1].missing_ciphertexts = None;
-        let unreported = removed_nodes(&mesh().document, &nodes, WallTime(0));
-        let lines = [lacking, unreported].map(|removed| erasable(&removed).expect("a line"));
-        assert_snapshot!("removed-with-last-copies", lines.join("\n"));
+        assert_snapshot!("removed-with-last-copies", erasable(&lacking).expect("a line"));
     }
 
     #[test]

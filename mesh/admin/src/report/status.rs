@@ -40,7 +40,7 @@ pub struct MeshStatus {
     /// The nodes that were removed lately or that something still needs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub removed_nodes: Vec<RemovedNode>,
-    /// Facts that matter only for programs and documents of earlier versions.
+    /// The warnings that the user has just accepted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// Everything that needs attention, as text.
@@ -71,7 +71,7 @@ pub struct NodeReport {
     /// Its continuous backup at each destination.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub continuous_backups: Vec<BackupProgress>,
-    /// The tenants whose keys need ciphertexts that it lacks now, if it reports that.
+    /// The tenants whose keys need ciphertexts that it lacks now, if it answered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_ciphertexts: Option<Vec<TenantId>>,
     /// Its zone, if the mesh or the node itself knows it.

@@ -11,7 +11,7 @@ use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::final_rights::{Awaited, AwaitedReport, AwaitedUpgrade};
+use super::final_rights::{Awaited, AwaitedReport};
 use super::lockout::{Admins, Role};
 use super::proposal::role_words;
 use super::proposal::summary::describe;
@@ -35,9 +35,6 @@ pub struct TenantReport<'t> {
     pub description: BTreeMap<String, Field>,
     /// The condition for final rights, while they are not final.
     pub awaited_rights: Option<AwaitedReport>,
-    /// The nodes that keep a tenant with final rights at the rules of an earlier version.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub awaited_upgrade: Option<AwaitedUpgrade>,
     /// The condition for final rights in words.
     #[serde(skip)]
     pub awaited: Option<String>,
@@ -71,7 +68,6 @@ impl<'t> TenantReport<'t> {
             tenant,
             description: fields_of(document).fields,
             awaited_rights: awaited.map(|awaited| awaited.report(names)),
-            awaited_upgrade: None,
             awaited: awaited.map(|awaited| awaited.describe(names, now)),
             names,
             layouts: layouts.collect(),
@@ -102,11 +98,6 @@ impl Render for TenantReport<'_> {
         parts
             .extend(self.final_at.map(|at| format!("rights are final up to block {} of {}", tenant.block, moment(at))));
         parts.extend(self.awaited.iter().map(|awaited| format!("rights are not final yet. {awaited}")));
-        parts.extend(
-            self.awaited_upgrade.iter().map(|awaited| {
-                format!("changes that this version adds need all nodes to run it. {}", awaited.describe())
-            }),
-        );
         if !tenant.lost.is_empty() {
             let lost = list_words(&self.names.sorted(&tenant.lost));
             parts.push(format!("lost permanently, with their shares: {lost}"));
@@ -292,7 +283,7 @@ mod tests {
         let names = (1..=3)
             .fold(Names::default(), |names, number| names.with(person(number).principal(), format!("n{number}")));
         let names = names.with_tenant(tenant);
-        assert_matches("tenant-show", &TenantReport::of(&document, tenant, &names, Some(&Awaited::Root), NOW));
+        assert_matches("tenant-show", &TenantReport::of(&document, tenant, &names, Some(&Awaited::Unknown), NOW));
         let me = person(12).principal();
         assert_matches("tenant-show-partial", &PartialTenantReport { tenant, partial: true, names, me });
     }

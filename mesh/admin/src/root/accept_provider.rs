@@ -13,7 +13,6 @@ use crate::report::layout::provider_power;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::needs_upgrade;
 
 /// Proposes to accept the provider, or endorses that.
 pub fn propose(env: &Env, provider: &str) -> Result<Plan, AdminError> {
@@ -29,9 +28,6 @@ pub fn propose(env: &Env, provider: &str) -> Result<Plan, AdminError> {
         return Err(AdminError::not_found("provider", provider, format!("tenant {}", tenant.name)).hint(hint));
     }
     let body = Body::AcceptProvider(provider.clone());
-    if !tenant.is_in_use(&body) {
-        return Err(needs_upgrade(tenant));
-    }
     let is_new = !tenant.accepted_providers.contains(&provider);
     let impact = if is_new { impact::of_permanent(env, &changes, &body) } else { Vec::new() };
     changes.add(env, &body)?;

@@ -23,7 +23,6 @@ use crate::report::recovery_sets::AnswerReport;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::holder_exchange::{DrillFile, invalid, other_task, read_answered_request, read_answers, write};
 use crate::session::holder_set_lookup;
 use crate::session::names::principal_names;
@@ -59,7 +58,6 @@ pub fn request(env: &Env, path: &Path, set: Option<&str>) -> Result<DrillRequest
 fn first_request(env: &Env, set: Option<&str>) -> Result<DrillFile, AdminError> {
     loop {
         let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
-        ensure_newest_rules(env, held.tenant())?;
         let (id, known) = holder_set_lookup::find(held.tenant(), set)?;
         match new_request(env, &held.document, id, &BTreeSet::new()) {
             Err(_) if env.now().distance(known.named) < DEALING_TIME => env.platform.sleep(Duration::from_millis(200)),

@@ -6,7 +6,6 @@ use keymesh_client::holder::HolderCard;
 use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_mesh::recovery::card_fingerprints;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, Holder, HolderSet};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::limits;
@@ -19,7 +18,6 @@ use crate::report::post_quantum::NEW_CARDS;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder_exchange::read_card;
 use crate::session::names::{self, principal_names};
 use crate::session::places::Places;
@@ -29,7 +27,7 @@ use crate::text::words::holder_names;
 
 /// Proposes the recovery holders with these cards. `root` is an id, if several roots are live.
 pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) -> Result<Plan, AdminError> {
-    let mut holders = holders(cards)?;
+    let holders = holders(cards)?;
     if holders.len() < 2 {
         return Err(AdminError::usage("name at least two recovery holders, because no one may open the root alone"));
     }
@@ -39,7 +37,6 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
     }
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_newest_rules(env, tenant)?;
     let names = principal_names(env, tenant);
     let root = match root {
         Some(text) => root_lookup::by_id(tenant, text, &names)?,
@@ -54,10 +51,6 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
             None => "it cannot be recovered, so create another tenant for new keys",
         }));
     }
-    if !tenant.has(Rule::MASKS) {
-        // Nodes of earlier versions reject these keys.
-        holders.iter_mut().for_each(|holder| holder.hybrid = None);
-    }
     if let Some(old) = holders.iter().find(|holder| holder.hybrid.is_none() && tenant.masks.scope.is_some()) {
         let what =
             format!("with this card, {} could not restore keys that are protected against quantum computers", old.name);
@@ -66,14 +59,10 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
     let without_cards = holders.iter().map(|holder| Holder { card: None, ..holder.clone() }).collect();
     let mut set = HolderSet { root: root.id, threshold, holders: without_cards };
     // Holders from before an upgrade stay the same set.
-    if tenant.has(Rule::HOLDERS_SHOW_CARDS) && tenant.recovery_sets.values().all(|known| known.holders != set) {
+    if tenant.recovery_sets.values().all(|known| known.holders != set) {
         set.holders = holders;
     }
     let is_known = tenant.recovery_sets.values().any(|known| known.holders == set);
-    let is_newest = tenant.newest_recovery_set(&root.id).is_some_and(|(_, newest)| newest.holders == set);
-    if is_known && !is_newest && !tenant.has(Rule::HOLDERS_CAN_RETURN) {
-        return Err(needs_upgrade(tenant).hint("under its present rules, former holders cannot be named again"));
-    }
     let mut impact = Vec::new();
     if !is_known {
         let who = list_words(&holder_names(&set));

@@ -34,9 +34,9 @@ use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_newest_rules, needs_upgrade};
 use crate::session::holder_exchange::{read_answered_request, read_answers, read_request, verified_calls, write};
 use crate::session::holder_set_lookup::{self, NamedSet};
+use crate::session::level_gate::ensure_administered;
 use crate::session::names::principal_names;
 use crate::text::format::{list_words, path_text};
 use crate::text::words::{holder_name, holder_names};
@@ -76,9 +76,9 @@ struct Proposal {
 pub fn request(env: &mut Env, recover: Recovery) -> Result<Procedure, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_newest_rules(env, tenant)?;
     if tenant.has_undone_decisions {
-        return Err(needs_upgrade(tenant).hint("under its present rules, the lost custodians undo earlier decisions"));
+        // Under its present rules, the lost custodians undo earlier decisions.
+        ensure_administered(tenant)?;
     }
     let (set, named) = holder_set_lookup::find(tenant, recover.set.as_deref())?;
     let (set, holders) = (*set, named.holders.clone());

@@ -30,7 +30,6 @@ use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_newest_rules;
 use crate::session::names::principal_names;
 use crate::session::{generation, root_lookup};
 use crate::text::format::{abridged, count, list_words};
@@ -77,7 +76,6 @@ pub fn status(env: &Env) -> Result<ReplacedRoots, AdminError> {
 pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Result<Procedure, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_newest_rules(env, tenant)?;
     let names = principal_names(env, tenant);
     let named = |text: &str| Ok::<_, AdminError>(root_lookup::by_id(tenant, text, &names)?.id);
     let given = old.map(named).transpose()?;
@@ -204,7 +202,6 @@ fn decided_at(document: &Document, replacement: RootReplacement) -> Option<WallT
 pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_confirmed_tenant(env)?;
     let tenant = changes.held.tenant();
-    ensure_newest_rules(env, tenant)?;
     let names = principal_names(env, tenant);
     let old = match old {
         Some(text) => root_lookup::by_id(tenant, text, &names)?.id,

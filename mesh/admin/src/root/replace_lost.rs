@@ -20,7 +20,6 @@ use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::committee::CommitteeText;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::{self, principal_names};
 use crate::session::{equal_proposal, presence};
 use crate::tenant::placement::{placement, send_placements};
@@ -64,7 +63,7 @@ pub fn prepare(
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
-    let gone = lost.iter().map(|text| names::placed_node(tenant, &names, text));
+    let gone = lost.iter().map(|text| names::placed_node_or_custodian(tenant, &names, text));
     let gone: BTreeSet<NodeId> = gone.collect::<Result<_, AdminError>>()?;
     // If the committee cannot be selected, the caller reports that after the declaration, as for a root that is not live yet.
     let (sharing, mut rivals) = (committee(tenant, &names), Vec::new());
@@ -137,7 +136,6 @@ pub fn declare(
 ) -> Result<Procedure<Option<ChangeOutcome>>, AdminError> {
     let mesh = env.mesh_document()?;
     let tenant = changes.held.tenant();
-    ensure_final_rights(env, tenant)?;
     let names = principal_names(env, tenant);
     let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
     if !unknown.is_empty() {

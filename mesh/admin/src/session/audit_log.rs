@@ -113,16 +113,7 @@ pub fn read(session: &mut Session, asked: &AuditQuery, most: usize) -> Result<Pa
     let (mut next, mut pages) = (asked.clone(), None::<Pages>);
     loop {
         let after = next.after.unwrap_or(0);
-        let page: Result<AuditPage, ClientError> = session.get_json(&query("/v1/audit", &next));
-        let older = next.for_older_nodes();
-        let page = match page {
-            // An older node does not know a field of the query. Request more records, and filter them here.
-            Err(error) if error.code() == Some(Code::Malformed) && next != older => {
-                next = older;
-                continue;
-            }
-            page => page?,
-        };
+        let page: AuditPage = session.get_json(&query("/v1/audit", &next))?;
         let AuditPage { node: _, mut records, head, chain, verified, broken, archived } = page;
         // Continue only while pages make progress, so that a node cannot keep the command busy indefinitely.
         records.retain(|entry| entry.sequence > after);

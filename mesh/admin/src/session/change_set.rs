@@ -43,11 +43,11 @@ use super::denial_journal::{self, replay, rules};
 use super::env::{ChangedDocument, Door, Env};
 use super::equal_proposal::EqualProposal;
 use super::final_rights::settled_document;
-use super::known_admins;
 use super::partial_tenant::PartialTenant;
 use super::partition::{self, OtherSides};
 use super::right::Right;
 use super::spread::AwaitedChange;
+use super::{known_admins, level_gate};
 use crate::change::{self, Change};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::outcome::{ChangeOutcome, SentReport, SentStatement, StatementStatus, Unconfirmed};
@@ -75,6 +75,7 @@ pub struct ChangeSet<G = FetchedDocument> {
     whole: Option<Change>,
     blobs: Vec<Vec<u8>>,
     is_journaled: bool,
+    is_gated: bool,
     is_raced: bool,
     warnings: Vec<Warning>,
     is_left_to_command: fn(&Warning) -> bool,
@@ -167,6 +168,7 @@ impl<G: BaseState> ChangeSet<G> {
             whole: None,
             blobs: Vec::new(),
             is_journaled: true,
+            is_gated: true,
             is_raced: false,
             warnings: Vec::new(),
             is_left_to_command: |_| false,
@@ -180,9 +182,9 @@ impl<G: BaseState> ChangeSet<G> {
         Self { is_raced: true, ..self }
     }
 
-    /// Keeps the statements out of the journal of denials, because they follow from it.
-    pub fn without_journal(self) -> Self {
-        Self { is_journaled: false, ..self }
+    /// Marks the statements as repetitions from the journal of denials. They stay out of it, and a document of any level needs them.
+    pub fn repeating_journal(self) -> Self {
+        Self { is_journaled: false, is_gated: false, ..self }
     }
 
     /// Reads the document again and drops the statements that were not sent.
@@ -261,10 +263,15 @@ impl<G: BaseState> ChangeSet<G> {
     /// # Errors
     /// [`ErrorKind::NotEntitled`] if it would be void.
     pub fn add_at(&mut self, time: WallTime, body: &Body) -> Result<StatementId, AdminError> {
+        self.check_level(body)?;
         let statement = self.held.sign(&*self.signer, time, body)?;
         let id = statement.id();
         self.changes.push(Item { signed: Some(statement), equal: None });
         Ok(id)
+    }
+
+    fn check_level(&self, body: &Body) -> Result<(), AdminError> {
+        if self.is_gated { level_gate::check(&self.held, body) } else { Ok(()) }
     }
 
     /// Sends the statements to the first nodes that accept them, or to all.

@@ -25,7 +25,7 @@ use keymesh_client::roster_file::RosterFile;
 use keymesh_entries::status::NodeStatus;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
-use keymesh_wire::api::{Addresses, DocumentStatements, Status, Submit, Submitted};
+use keymesh_wire::api::{Addresses, Status, Submit, Submitted};
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::entries::StatementPage;
 use keymesh_wire::error::Code;
@@ -244,19 +244,13 @@ pub fn query_all<T: Send>(
     env.platform.map_all(doors, |door| (door.clone(), ask(door)))
 }
 
-/// Reads all statements of a document in pages. Nodes of earlier versions return them in one response, if it is not too
-/// large.
+/// Reads all statements of a document in pages.
 pub fn read_statements(client: &mut Client, document: DocumentId) -> Result<Vec<Vec<u8>>, ClientError> {
     let path = format!("/v1/documents/{document}");
     let (mut all, mut bytes) = (Vec::new(), 0);
     loop {
-        let page = client.get_json(&format!("{path}/statements?after={}", all.len()));
-        let StatementPage { mut statements, next } = match page {
-            Err(error) if all.is_empty() && error.code() == Some(Code::NotFound) => {
-                return client.get_json(&path).map(|returned: DocumentStatements| returned.statements);
-            }
-            page => page?,
-        };
+        let StatementPage { mut statements, next } =
+            client.get_json(&format!("{path}/statements?after={}", all.len()))?;
         let page_bytes: usize = statements.iter().map(Vec::len).sum();
         bytes += page_bytes as u64;
         all.append(&mut statements);
@@ -307,7 +301,6 @@ impl<'e> Reader<'e> {
             _ => {
                 let mut client = client;
                 let returned = read_statements(&mut client, document)?;
-                // Nodes of earlier versions have no such records.
                 if let Ok(Addresses { records }) = client.post_json("/v1/addresses", &Addresses::default()) {
                     self.env.addresses.learn(self.mesh, &records);
                 }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
@@ -18,7 +19,6 @@ use super::change_set::{ChangeSet, SubmitReport, status_of};
 use super::connect::NodeSelection;
 use super::env::Env;
 use super::equal_proposal::{self, EqualProposal};
-use super::final_rights::ensure_newest_mesh_rules;
 use crate::error::AdminError;
 use crate::report::outcome::{SentStatement, StatementStatus};
 
@@ -94,7 +94,7 @@ fn repetitions(document: &Document, who: &PrincipalId, first: &CheckedStatement)
 
 fn can_withdraw(document: &Document, who: &PrincipalId, proposal: &StatementId) -> bool {
     let is_own = |made: &CheckedStatement| made.author() == *who && made.body().is_some_and(Body::can_be_withdrawn);
-    document.tenant().map_or_else(|| ensure_newest_mesh_rules(document).is_ok(), |tenant| tenant.is_at_level_3())
+    document.blocks().level() >= EVERY_DOCUMENT
         && document.graph().get(proposal).is_some_and(is_own)
         && matches!(status_of(document, proposal), StatementStatus::Waits { .. })
 }

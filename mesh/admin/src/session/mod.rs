@@ -30,6 +30,7 @@ pub mod holder_exchange;
 pub mod holder_set_lookup;
 pub mod key_lengths;
 pub mod known_admins;
+pub(crate) mod level_gate;
 pub(crate) mod lost_redundancy;
 pub mod merged_page;
 pub mod names;

@@ -409,13 +409,24 @@ pub fn parent_and_name(path: &str) -> Result<(&str, &str), AdminError> {
 
 /// Finds a node on which a tenant is placed, by its name in the mesh, its id, or a prefix of the id.
 pub fn placed_node(tenant: &TenantState, names: &Names, text: &str) -> Result<NodeId, AdminError> {
+    node_among(tenant.nodes.keys().copied().collect(), tenant, names, text)
+}
+
+/// Like [`placed_node`], but also finds a displaced node that still has a share.
+pub(crate) fn placed_node_or_custodian(tenant: &TenantState, names: &Names, text: &str) -> Result<NodeId, AdminError> {
+    let custodians =
+        tenant.kept_roots().flat_map(|root| &root.committees).flat_map(|committee| &committee.spec.members);
+    node_among(tenant.nodes.keys().chain(custodians).copied().collect(), tenant, names, text)
+}
+
+fn node_among(nodes: BTreeSet<NodeId>, tenant: &TenantState, names: &Names, text: &str) -> Result<NodeId, AdminError> {
     let name = trim_copied(text).to_lowercase();
     let fits = |id: &&NodeId| names.name(id) == name || begins(&id.to_string(), "who_", text);
-    let found: Vec<NodeId> = tenant.nodes.keys().filter(fits).copied().collect();
+    let found: Vec<NodeId> = nodes.iter().filter(fits).copied().collect();
     match found.as_slice() {
         [one] => Ok(*one),
         [] => {
-            let hint = format!("nodes of this tenant: {}", names.sorted(tenant.nodes.keys()).join(", "));
+            let hint = format!("nodes of this tenant: {}", names.sorted(&nodes).join(", "));
             Err(not_found("node", tenant, text, &hint))
         }
         several => Err(ambiguous("node", text, several.iter().map(ToString::to_string))),

@@ -52,7 +52,7 @@ fn node(door: Door, answer: Result<(NodeStatus, WallTime), ClientError>, mesh: O
     let reachable = answer.is_ok();
     let (continuous_backups, missing_ciphertexts) = answer
         .as_ref()
-        .map(|(answer, _)| (answer.continuous_backups.clone(), answer.missing_ciphertexts.clone()))
+        .map(|(answer, _)| (answer.continuous_backups.clone(), Some(answer.missing_ciphertexts.clone())))
         .unwrap_or_default();
     let answer = match answer {
         Ok((NodeStatus { status, .. }, now)) => {

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::evidence::{describe, is_reencoded_renewal, is_renewal};
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, Delegation, EvidenceKind, Role, Scope};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::PrincipalId;
@@ -75,13 +74,11 @@ impl Right {
                 Scope::Tenant | Scope::Keyring(_) if !tenant.is_at_level_3() => Self::Admin,
                 scope => Self::Roles(vec![Role::Delegator], scope),
             },
-            RoleRule::Renewer(_) if !tenant.has(Rule::CERTIFICATES_ARE_RENEWED) => Self::Admin,
             RoleRule::Renewer(new) => {
                 let is_renewed = |(kind, known): &(EvidenceKind, Vec<u8>)| {
                     *kind == new.kind
                         && (is_renewal(new.kind, known, &new.certificate)
-                            || tenant.has(Rule::RENEWALS_IGNORE_STRING_TYPES)
-                                && is_reencoded_renewal(new.kind, known, &new.certificate))
+                            || is_reencoded_renewal(new.kind, known, &new.certificate))
                 };
                 Self::TrustCertificate { has_trusted_signer: tenant.evidence_roots().values().any(is_renewed) }
             }
@@ -163,12 +160,10 @@ fn is_reserved(body: &Body) -> bool {
     matches!(body, Body::Delegate(new) if new.roles.iter().any(|role| FROM_ADMINS.contains(role)))
 }
 
-/// Returns the scope in which a role for something in `scope` counts, or `None` for an unknown keyring. Earlier versions
-/// ignore roles in single keyrings.
+/// Returns the scope in which a role for something in `scope` counts, or `None` for an unknown keyring.
 fn place(tenant: &PartialState, scope: Scope) -> Option<Scope> {
     let Scope::Keyring(keyring) = scope else { return Some(scope) };
-    let namespace = tenant.keyrings().get(&keyring)?.namespace;
-    Some(if tenant.has(Rule::ROLES_IN_KEYRINGS) { scope } else { Scope::Namespace(namespace) })
+    tenant.keyrings().contains_key(&keyring).then_some(scope)
 }
 
 /// Replaces a refusal by nodes, which give no details, by an explanation if the signer's roles show only a part of the
@@ -260,7 +255,5 @@ mod tests {
         assert!(missing(&renewer, &trust(EvidenceKind::GcpIdentityToken, &[1])).is_some(), "not a certificate");
         renewer.grants.clear();
         assert_snapshot!("missing-right-to-renew", untrusted, missing(&renewer, &renewed).expect("no role"));
-        (renewer.grants, renewer.level) = (tenant(&[(Role::CertificateRenewer, Scope::Tenant)]).grants, None);
-        assert!(missing(&renewer, &renewed).is_some(), "earlier versions know no such role");
     }
 }

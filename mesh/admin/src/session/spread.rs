@@ -1,7 +1,7 @@
 //! Waits until a change has reached the nodes, so that the next command can use it, whichever node it asks.
 //!
 //! Gossip delivers the change; this module only asks. It waits for nodes that are connected to one with the change, so
-//! neither a partition nor a stopped node delays a command. Nodes of earlier versions do not know the question.
+//! neither a partition nor a stopped node delays a command.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

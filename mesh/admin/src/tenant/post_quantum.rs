@@ -24,10 +24,6 @@ const SECRETS_TIMEOUT: Duration = Duration::from_secs(20);
 pub fn protect(env: &Env, scope: MaskScope) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let (tenant, body) = (changes.held.tenant(), Body::UseMasks(scope));
-    if !tenant.is_in_use(&body) {
-        return Err(AdminError::usage(format!("tenant {} uses the rules of an earlier version", tenant.name))
-            .hint(format!("first run: keymesh tenant upgrade {}", tenant.name)));
-    }
     if tenant.masks.scope > Some(scope) {
         return Err(AdminError::usage("new keys in all keyrings are protected already, and this cannot be undone"));
     }

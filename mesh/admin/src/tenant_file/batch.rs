@@ -13,7 +13,6 @@ use crate::report::outcome::SentReport;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::final_rights::ensure_final_rights;
 use crate::session::names::{new_name, principal_names};
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::root_lookup;
@@ -124,7 +123,6 @@ impl Batch {
 fn decision(env: &Env, present: &Present, operation: &Operation) -> Option<Body> {
     match operation {
         Operation::SetQuota { scope, keys } => {
-            ensure_final_rights(env, present.tenant()).ok()?;
             Some(Body::SetQuota(Quota { scope: present.scope(scope)?, keys: Some(*keys) }))
         }
         Operation::Grant { person, roles, scope, until } => {

@@ -52,7 +52,7 @@ pub fn answering(number: u8, digest: &str, peers: Vec<PeerStatus>) -> NodeReport
         leases: vec![],
         audit_sequence: 4,
         warnings: vec![],
-        conditions: Some(vec![]),
+        conditions: vec![],
     };
     let answer = NodeAnswer::Status { status, clock_difference_ms: 100 };
     NodeReport {

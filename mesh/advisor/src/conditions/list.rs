@@ -331,7 +331,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("some are briefly behind, or the network is partitioned: `keymesh digest`"),
     Condition::new("uncopied-audit-records", Warning, Check::Node(node::uncopied_records))
         .says("its audit records have had no copy on another node for a minute")
-        .remedy("check that the other nodes run, are reachable, have free disk space and are newer than 0.1.0"),
+        .remedy("check that the other nodes run, are reachable and have free disk space"),
     // Only the custodians' memory has this, so `of_unformatted_disks` makes it.
     Condition::new(UNFORMATTED_DISKS, Warning, Check::Survey(|_| Vec::new()))
         .says("machines do not format and mount their disks, because these may have data")
@@ -493,11 +493,11 @@ pub static CONDITIONS: &[Condition] = &[
         .says("only one admin can change the tenant, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --tenant TENANT`"),
     Condition::new("older-rules", Info, Check::Tenant(tenant::older_rules))
-        .says("it lacks rules of this version, which `keymesh status` lists for its admins")
-        .remedy("once all nodes and command lines are upgraded: `keymesh tenant upgrade TENANT`"),
+        .says("it has the rules of an earlier version, so admins can revoke and repair, but make no other change")
+        .remedy("run `keymesh tenant upgrade TENANT`"),
     Condition::new(OLDER_MESH_RULES, Info, Check::Survey(|_| Vec::new()))
-        .says("it lacks rules of this version, which `keymesh status` lists")
-        .remedy("once all nodes and command lines are upgraded: `keymesh mesh upgrade`"),
+        .says("it has the rules of an earlier version, so operators can change its nodes, but not add operators")
+        .remedy("run `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")
         .remedy("encrypt the key as operations.md describes; the node then needs a TPM, an HSM or a passphrase at every start")

@@ -4,7 +4,6 @@ use std::{env, fs};
 use keymesh_documents::*;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, PolicyHead, Root};
-use keymesh_wire::api::DO_NOT_STOP;
 use keymesh_wire::body::{
     BlockMessage, BlockStatement, Body, CommitteeSpec, CustodyClass, EpochRef, Holder, HolderDeal, HolderSet, Scope,
     VerifiedBackup, WrappedVersion,
@@ -43,10 +42,7 @@ fn every_row_is_complete_and_the_most_urgent_come_first() {
     }
     for code in list::ONLY_IN_MEMORY {
         let condition = Condition::with_code(code).expect("a row");
-        assert!(
-            condition.remedy.contains(DO_NOT_STOP),
-            "released versions of `keymesh node can-restart` look for this"
-        );
+        assert!(condition.remedy.contains("do not stop it"), "{code}");
     }
 }
 

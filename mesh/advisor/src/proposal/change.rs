@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::summary::describe_body;
 use super::{Details, Mark, Past, PolicyOrder};
-use crate::effects::{Warning, warning_lines, with_messages};
+use crate::effects::{warning_lines, with_messages};
 use crate::names::Names;
 use crate::paths::scope_path;
 use crate::published_roots::source_of;
@@ -117,10 +117,6 @@ impl Details {
             let all = with_messages(&self.warnings, serde_json::value::Serializer);
             self.json.insert("warnings".to_owned(), all.unwrap_or_default());
         }
-        // Released scripts read this key.
-        let about_permits =
-            self.warnings.iter().find(|one| matches!(one, Warning::Bypass { .. } | Warning::PermitsRemoved { .. }));
-        self.json.extend(about_permits.map(|warning| ("warning".to_owned(), warning.to_string().into())));
         if let Some(effects) = assessment.effects {
             self.lines.push("effects:".to_owned());
             self.lines.nest(effects.marked_lines());

@@ -76,7 +76,7 @@ pub struct OpeningCollector {
 
 impl OpeningCollector {
     /// Prepares to count an agent's request for these approvals. `id` is new and random, and `can_count` says whether a
-    /// custodian is connected and new enough.
+    /// custodian is connected.
     ///
     /// # Errors
     /// [`Code::QuorumUnavailable`] if too few custodians can count. So none counts in vain.

@@ -207,7 +207,7 @@ fn session_of(client: &NewClient, request: &GatewayRequest, now: WallTime) -> Re
     }
     let is_given = match Verified::<TaskConsent>::from_bytes(&proof.consent) {
         Ok(consent) => *consent == TaskConsent::new(session.session, request),
-        // Released gateways do not name the task.
+        // Below level 6, gateways do not name the task.
         Err(_) => {
             let consent =
                 Verified::<ClientConsent>::from_bytes(&proof.consent).map_err(ClientRefusal::InvalidConsent)?;

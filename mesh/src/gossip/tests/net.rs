@@ -194,14 +194,7 @@ impl Net {
     fn up(&mut self, a: usize, b: usize) {
         let peer = self.nodes[b].id;
         self.nodes[a].gossip.peer_up(peer, self.now);
-        if !self.is_earlier(a) && !self.is_earlier(b) {
-            self.send(a, peer, greeting());
-        }
-    }
-
-    /// Returns true for every third node, which runs an earlier version that does not compare by buckets.
-    fn is_earlier(&self, node: usize) -> bool {
-        node % 3 == 2
+        self.send(a, peer, greeting());
     }
 
     /// Separates the nodes below `at` from the others.

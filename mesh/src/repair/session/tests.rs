@@ -1,13 +1,12 @@
 use keymesh_custody::{Committee, Dkg, DkgMessage, MemberIndex, Output};
 use keymesh_wire::ids::{MeshId, RootId, TenantId};
-use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::secret::Secret32;
 use rand_chacha::ChaCha20Rng;
 use rand_core::SeedableRng;
 
 use super::*;
 use crate::repair::helper::{Helper, HelperResult};
-use crate::repair::one_time::{HelperKeys, PeerSupport};
+use crate::repair::one_time::HelperKeys;
 use crate::repair::target::delta_info;
 
 const T: usize = 3;
@@ -19,22 +18,6 @@ fn identity(place: usize) -> Identity {
 
 fn node(place: usize) -> NodeId {
     identity(place).principal()
-}
-
-fn key_of(node: &NodeId) -> Option<SealingPublic> {
-    (0..usize::from(N))
-        .map(identity)
-        .find(|identity| identity.principal() == *node)
-        .map(|found| found.sealing().public())
-}
-
-/// Returns a node's knowledge when the nodes at `places` announced that they support one-time keys, and the others
-/// connected silently.
-fn support(places: &[usize]) -> PeerSupport {
-    let mut support = PeerSupport::default();
-    (0..usize::from(N)).map(node).for_each(|peer| support.connect(peer));
-    places.iter().map(|place| node(*place)).for_each(|peer| support.announce(peer));
-    support
 }
 
 /// Returns an epoch and the shares of all members.
@@ -66,7 +49,7 @@ fn sharing(rng: &mut ChaCha20Rng) -> (RepairTarget, Vec<KeyShare<Ristretto>>) {
     let public = done.values().next().expect("done").public.clone();
     let sharing = EpochRef { root: RootId::from_bytes([3; 32]), committee: 0, epoch: 0 };
     let (mesh, tenant) = (MeshId::from_bytes([1; 32]), TenantId::from_bytes([2; 32]));
-    let target = RepairTarget { mesh, tenant, sharing, members, faults: 1, has_blocks: false, public };
+    let target = RepairTarget { mesh, tenant, sharing, members, public };
     (target, done.into_values().map(|outcome| outcome.share).collect())
 }
 
@@ -75,11 +58,9 @@ struct Fixture {
     target: RepairTarget,
     shares: Vec<KeyShare<Ristretto>>,
     session: RepairSession,
-    /// The kind of keys that helpers answer to.
-    kind: RecipientKeys,
     keys: BTreeMap<NodeId, HelperKeys>,
     /// Frames that were sent but not delivered, with their recipient.
-    wire: Vec<(NodeId, RecipientKeys, RepairFrame)>,
+    wire: Vec<(NodeId, RepairFrame)>,
     kept: Option<KeyShare<Ristretto>>,
     warned: Vec<NodeId>,
     now: BootTime,
@@ -90,30 +71,19 @@ const MEMBER: usize = 4;
 
 impl Fixture {
     fn new() -> Self {
-        Self::by(RecipientKeys::Ephemeral)
-    }
-
-    fn by(kind: RecipientKeys) -> Self {
         let mut rng = ChaCha20Rng::seed_from_u64(1);
         let (target, shares) = sharing(&mut rng);
-        let support = support(if kind == RecipientKeys::Ephemeral { &[0, 1, 2, 3, 4] } else { &[] });
-        let (session, outcomes) =
-            RepairSession::start(target.clone(), &support, &identity(MEMBER), BootTime(0), &mut rng);
+        let (session, outcomes) = RepairSession::start(target.clone(), &identity(MEMBER), BootTime(0), &mut rng);
         let (wire, keys, warned) = (Vec::new(), BTreeMap::new(), Vec::new());
-        let mut fixture = Self { target, shares, session, kind, keys, wire, kept: None, warned, now: BootTime(1), rng };
+        let mut fixture = Self { target, shares, session, keys, wire, kept: None, warned, now: BootTime(1), rng };
         fixture.carry_out(outcomes);
-        // The first attempt always uses one-time keys.
-        if kind == RecipientKeys::LongTerm {
-            fixture.wire.clear();
-            fixture.wake();
-        }
         fixture
     }
 
     fn carry_out(&mut self, outcomes: Vec<Outcome>) {
         for outcome in outcomes {
             match outcome {
-                Outcome::Send(to, kind, frame) => self.wire.push((to, kind, frame)),
+                Outcome::Send(to, frame) => self.wire.push((to, frame)),
                 Outcome::Keep(share) => self.kept = Some(share),
                 Outcome::Warn(about, _) => self.warned.push(about),
             }
@@ -127,22 +97,18 @@ impl Fixture {
         let helper = Helper { target: &self.target, member, attempt, identity: &identity };
         let keys = self.keys.entry(node(place)).or_default();
         let given = keys_for(&message, &frame.keys);
-        let long_term = self.kind == RecipientKeys::LongTerm;
         let mut offered = Vec::new();
         let envelopes = match &message.content {
             RepairContent::Ask => {
-                if !long_term {
-                    offered.push(keys.offer(&message, given[&member], &identity, self.now, &mut self.rng));
-                }
+                offered.push(keys.offer(&message, given[&member], &identity, self.now, &mut self.rng));
                 Some(helper.willing())
             }
             RepairContent::Choose(helpers) => {
-                let key = |node: &NodeId| if long_term { key_of(node) } else { given.get(node).copied() };
+                let key = |node: &NodeId| given.get(node).copied();
                 helper.help(helpers, &self.shares[place], key, &mut self.rng)
             }
             RepairContent::Gather(helpers) => {
-                let kept = (identity.sealing(), key_of(&member).expect("a member"));
-                let (secret, to) = if long_term { (&kept.0, &kept.1) } else { keys.get(&message)? };
+                let (secret, to) = keys.get(&message)?;
                 helper.gather(helpers, &frame.envelopes[1..], secret, to, &mut self.rng).map(
                     |gathered| match gathered {
                         HelperResult::Sigma(answer) | HelperResult::Blame(_, answer) => answer,
@@ -157,8 +123,7 @@ impl Fixture {
     fn receive(&mut self, frame: &RepairFrame) {
         let read = |bytes: &ByteVec| Verified::from_bytes(bytes).expect("readable");
         let messages: Vec<_> = frame.envelopes.iter().map(read).collect();
-        let outcomes =
-            self.session.receive(self.kind, &messages, &frame.keys, &identity(MEMBER), self.now, &mut self.rng);
+        let outcomes = self.session.receive(&messages, &frame.keys, &identity(MEMBER), self.now, &mut self.rng);
         self.carry_out(outcomes);
     }
 
@@ -171,9 +136,9 @@ impl Fixture {
 
     /// Delivers frames until none are in flight. `bend` alters the helpers' answers.
     fn run(&mut self, mut bend: impl FnMut(usize, Vec<ByteVec>) -> Option<Vec<ByteVec>>) {
-        while let Some((to, kind, frame)) = self.wire.pop() {
+        while let Some((to, frame)) = self.wire.pop() {
             let place = self.target.members.iter().position(|member| *member == to).expect("a member");
-            let Some(answer) = self.answer(place, &frame).filter(|_| kind == self.kind) else { continue };
+            let Some(answer) = self.answer(place, &frame) else { continue };
             if let Some(envelopes) = bend(place, answer.envelopes) {
                 self.receive(&RepairFrame { envelopes, keys: answer.keys });
             }
@@ -187,46 +152,42 @@ fn content(envelope: &ByteVec) -> RepairContent {
 
 #[test]
 fn the_member_gets_the_share_that_it_lost() {
-    for kind in [RecipientKeys::Ephemeral, RecipientKeys::LongTerm] {
-        let mut fixture = Fixture::by(kind);
-        fixture.run(|_, answer| Some(answer));
-        let kept = fixture.kept.expect("a share");
-        assert_eq!(*kept.expose(), *fixture.shares[MEMBER].expose());
-        assert!(fixture.warned.is_empty());
-    }
+    let mut fixture = Fixture::new();
+    fixture.run(|_, answer| Some(answer));
+    let kept = fixture.kept.expect("a share");
+    assert_eq!(*kept.expose(), *fixture.shares[MEMBER].expose());
+    assert!(fixture.warned.is_empty());
 }
 
 #[test]
 fn long_term_keys_do_not_open_a_recorded_repair() {
-    for kind in [RecipientKeys::Ephemeral, RecipientKeys::LongTerm] {
-        let mut fixture = Fixture::by(kind);
-        let mut seen = Vec::new();
-        fixture.run(|place, answer| {
-            seen.push((place, answer.clone()));
-            Some(answer)
-        });
-        let session = |answer: &[ByteVec]| match content(&answer[0]) {
-            RepairContent::Commitment(bytes) => Some(*Commitment::<Ristretto>::from_bytes(&bytes).ok()?.session()),
-            _ => None,
+    let mut fixture = Fixture::new();
+    let mut seen = Vec::new();
+    fixture.run(|place, answer| {
+        seen.push((place, answer.clone()));
+        Some(answer)
+    });
+    let session = |answer: &[ByteVec]| match content(&answer[0]) {
+        RepairContent::Commitment(bytes) => Some(*Commitment::<Ristretto>::from_bytes(&bytes).ok()?.session()),
+        _ => None,
+    };
+    let session = seen.iter().find_map(|(_, answer)| session(answer)).expect("they helped");
+    let opens = |from: usize, envelope: &ByteVec| {
+        let (sealed, info) = match content(envelope) {
+            RepairContent::Delta { to, sealed } => (sealed, delta_info(&session, &node(from), &to)),
+            RepairContent::Sigma(sealed) => (sealed, sigma_info(&session, &node(from), &node(MEMBER))),
+            _ => return false,
         };
-        let session = seen.iter().find_map(|(_, answer)| session(answer)).expect("they helped");
-        let opens = |from: usize, envelope: &ByteVec| {
-            let (sealed, info) = match content(envelope) {
-                RepairContent::Delta { to, sealed } => (sealed, delta_info(&session, &node(from), &to)),
-                RepairContent::Sigma(sealed) => (sealed, sigma_info(&session, &node(from), &node(MEMBER))),
-                _ => return false,
-            };
-            (0..usize::from(N)).any(|place| sealing::open_with(&identity(place).sealing(), &info, &[], &sealed).is_ok())
-        };
-        let opened = seen.iter().flat_map(|(from, answer)| answer.iter().filter(|envelope| opens(*from, envelope)));
-        assert_eq!(opened.count(), if kind == RecipientKeys::Ephemeral { 0 } else { T * T + T });
-    }
+        (0..usize::from(N)).any(|place| sealing::open_with(&identity(place).sealing(), &info, &[], &sealed).is_ok())
+    };
+    let opened = seen.iter().flat_map(|(from, answer)| answer.iter().filter(|envelope| opens(*from, envelope)));
+    assert_eq!(opened.count(), 0);
 }
 
 #[test]
 fn helpers_erase_their_keys_and_ignore_those_of_other_attempts() {
     let mut fixture = Fixture::new();
-    let frame = fixture.wire[0].2.clone();
+    let frame = fixture.wire[0].1.clone();
     let message = Verified::<RepairMessage>::from_bytes(&frame.envelopes[0]).expect("readable");
     let mut keys = HelperKeys::default();
     let member = keys_for(&message, &frame.keys)[&node(MEMBER)];
@@ -247,44 +208,18 @@ fn helpers_erase_their_keys_and_ignore_those_of_other_attempts() {
 }
 
 #[test]
-fn custodians_use_long_term_keys_only_if_one_time_keys_do_not_work() {
-    let (target, _) = sharing(&mut ChaCha20Rng::seed_from_u64(1));
-    let upgraded = RepairTarget { has_blocks: true, ..target.clone() };
-    let may = |support: &PeerSupport| support.permits_long_term_keys(&node(MEMBER), &node(0), &target);
-    assert!(may(&support(&[])), "no node is known to support one-time keys");
-    assert!(may(&support(&[1, 2, 3])), "the member does not support them");
-    assert!(may(&support(&[MEMBER, 1])), "one helper is missing");
-    assert!(may(&support(&[MEMBER, 1, 2])), "one of the helpers may be dishonest, and another needs long-term keys");
-    assert!(!may(&support(&[MEMBER, 1, 2, 3])));
-    let may_when_upgraded = |support: &PeerSupport| support.permits_long_term_keys(&node(MEMBER), &node(0), &upgraded);
-    assert!(!may_when_upgraded(&support(&[MEMBER, 1, 2])), "no custodian needs long-term keys");
-    assert!(!may_when_upgraded(&support(&[1, 2, 3])), "the member only claims to lack one-time keys");
-    assert!(!may_when_upgraded(&support(&[MEMBER])), "the helpers only claim that");
-
-    let (identity, mut rng) = (identity(MEMBER), ChaCha20Rng::seed_from_u64(2));
-    let (mut session, _) = RepairSession::start(upgraded, &support(&[]), &identity, BootTime(0), &mut rng);
-    let next = session.tick(&identity, session.next_wake(), &mut rng);
-    assert!(matches!(next[..], [Outcome::Send(_, RecipientKeys::Ephemeral, _), ..]), "{next:?}");
-}
-
-#[test]
-fn a_custodian_that_only_claims_to_support_one_time_keys_does_not_block_a_repair() {
-    let (target, _) = sharing(&mut ChaCha20Rng::seed_from_u64(1));
-    // Without the dishonest node 1, the three helpers include node 0, which needs long-term keys.
-    let (identity, mut rng) = (identity(MEMBER), ChaCha20Rng::seed_from_u64(2));
-    let (mut session, _) = RepairSession::start(target, &support(&[1, 2, 3]), &identity, BootTime(0), &mut rng);
-    let next = session.tick(&identity, session.next_wake(), &mut rng);
-    assert!(matches!(next[..], [Outcome::Send(_, RecipientKeys::LongTerm, _), ..]), "{next:?}");
-}
-
-#[test]
 fn each_secret_in_transit_opens_with_the_key_of_exactly_one_node() {
-    let mut fixture = Fixture::by(RecipientKeys::LongTerm);
+    let mut fixture = Fixture::new();
     let mut seen = Vec::new();
     fixture.run(|place, answer| {
         seen.push((place, answer.clone()));
         Some(answer)
     });
+    let ask = fixture.target.envelope(node(MEMBER), fixture.session.attempt, RepairContent::Ask, &identity(MEMBER));
+    let secret_of = |reader| match reader {
+        MEMBER => &fixture.session.secret,
+        _ => fixture.keys[&node(reader)].get(&ask).expect("it offered help").0,
+    };
     let (mut deltas, mut sigmas) = (0, 0);
     let session = seen.iter().find_map(|(_, answer)| match content(&answer[0]) {
         RepairContent::Commitment(bytes) => {
@@ -303,7 +238,7 @@ fn each_secret_in_transit_opens_with_the_key_of_exactly_one_node() {
                 _ => continue,
             };
             for reader in 0..usize::from(N) {
-                let opened = sealing::open_with(&identity(reader).sealing(), &info, &[], &sealed).is_ok();
+                let opened = sealing::open_with(secret_of(reader), &info, &[], &sealed).is_ok();
                 assert_eq!(opened, node(reader) == to);
             }
             match to == node(MEMBER) {
@@ -317,10 +252,10 @@ fn each_secret_in_transit_opens_with_the_key_of_exactly_one_node() {
 
 #[test]
 fn contributions_cannot_be_used_for_another_member_or_attempt() {
-    let mut fixture = Fixture::by(RecipientKeys::LongTerm);
+    let mut fixture = Fixture::new();
     let mut gather = None;
     // Stop when the member forwards the contributions of the helpers.
-    while let Some((to, _, frame)) = fixture.wire.pop() {
+    while let Some((to, frame)) = fixture.wire.pop() {
         if matches!(content(&frame.envelopes[0]), RepairContent::Gather(_)) {
             gather = Some((to, frame.envelopes));
             break;
@@ -337,13 +272,14 @@ fn contributions_cannot_be_used_for_another_member_or_attempt() {
     let other = (0..usize::from(N)).map(node).find(|other| !helpers.contains(other) && *other != node(MEMBER));
     let other = other.expect("five are more than three and one");
     let attempt = fixture.session.attempt;
+    let first = Verified::<RepairMessage>::from_bytes(&envelopes[0]).expect("readable");
     let next = RequestId::from_bytes([9; 16]);
     for (member, attempt, worth) in
         [(node(MEMBER), attempt, true), (other, attempt, false), (node(MEMBER), next, false)]
     {
         let helper = Helper { target: &fixture.target, member, attempt, identity: &identity };
-        let key = key_of(&member).expect("a member");
-        let gathered = helper.gather(&helpers, &envelopes[1..], &identity.sealing(), &key, &mut fixture.rng);
+        let (secret, key) = fixture.keys[&to].get(&first).expect("it offered help");
+        let gathered = helper.gather(&helpers, &envelopes[1..], secret, key, &mut fixture.rng);
         assert_eq!(matches!(gathered, Some(HelperResult::Sigma(_))), worth);
         assert!(worth || gathered.is_none());
     }
@@ -387,7 +323,7 @@ fn silent_helpers_are_chosen_last_and_delays_grow_to_half_a_minute() {
 fn fast_useless_helpers_do_not_keep_out_a_slow_one() {
     const SLOW: (usize, Millis) = (0, Millis(400));
     const USELESS: usize = 1;
-    let mut fixture = Fixture::by(RecipientKeys::LongTerm);
+    let mut fixture = Fixture::new();
     for _ in 0..10 {
         let (asked, mut late) = (fixture.now, None);
         let mut bend = |place: usize, answer: Vec<ByteVec>| match content(&answer[0]) {
@@ -406,7 +342,11 @@ fn fast_useless_helpers_do_not_keep_out_a_slow_one() {
         }
         fixture.now = fixture.now.max(asked.plus(SLOW.1));
         if let Some(late) = late {
-            fixture.receive(&RepairFrame { envelopes: late, keys: Vec::new() });
+            let ask = fixture.target.envelope(node(MEMBER), attempt, RepairContent::Ask, &identity(MEMBER));
+            let key = fixture.keys[&node(SLOW.0)]
+                .get(&ask)
+                .map(|(secret, _)| RepairKey::sign(&ask, secret, &identity(SLOW.0)));
+            fixture.receive(&RepairFrame { envelopes: late, keys: Vec::from_iter(key) });
         }
         fixture.run(|place, answer| (place != USELESS).then_some(answer));
         while fixture.kept.is_none() && fixture.session.attempt == attempt {

@@ -1,7 +1,7 @@
 //! What changes with the level of a document.
 //!
 //! A block raises the level once all of the document's nodes support it ([`super::blocks`]). Above [`EVERY_DOCUMENT`],
-//! released programs stop working, so the document's admins must adopt the level first ([`Body::AdoptLevel`]). A restore that names
+//! rules can change who gets a key, so the document's admins must adopt the level first ([`Body::AdoptLevel`]). A restore that names
 //! the heads of its backup also raises it, because it needs the same admins and has no voters yet ([`super::restores`]).
 //!
 //! A statement counts from the level on that its kind and its content need ([`Body::level`]). [`Rule`] lists what a level
@@ -18,7 +18,7 @@ use crate::state::graph::Index;
 /// The level from which on all documents have blocks. Documents rise to it without their admins.
 pub const EVERY_DOCUMENT: Level = Level(3);
 /// The level of a document that no block has raised.
-pub(super) const FIRST_LEVEL: Level = Level(2);
+pub const FIRST_LEVEL: Level = Level(2);
 
 /// The block of a statement, and whether it is late.
 type Seniority = (u32, bool);
@@ -171,7 +171,7 @@ impl TenantState {
 
     /// Returns true if statements like this one count in the tenant.
     pub fn is_in_use(&self, body: &Body) -> bool {
-        self.level.unwrap_or(FIRST_LEVEL) >= needed(body)
+        self.level.unwrap_or(FIRST_LEVEL) >= needed_level(body)
     }
 }
 
@@ -211,12 +211,12 @@ impl Authority<'_> {
                 Body::Resubmitted(_) => !self.has(Rule::RESTORES_MAY_LACK_DENIALS),
                 _ => false,
             };
-        !is_early && self.blocks.level() >= needed(body)
+        !is_early && self.blocks.level() >= needed_level(body)
     }
 }
 
 /// Returns the lowest level of a document in which a statement counts.
-fn needed(body: &Body) -> Level {
+pub fn needed_level(body: &Body) -> Level {
     match body {
         Body::VoteEnrolment(_) if body.level() > EVERY_DOCUMENT => body.level(),
         // A restore with heads raises the level itself.

@@ -97,7 +97,7 @@ use role_assignment::What;
 pub(crate) use self::blocks::transfers::id_of as transfer_id;
 pub use self::blocks::transfers::is_transfer_quorum;
 pub use blocks::{Block, Blocks, FirstBlockTrust};
-pub use levels::{EVERY_DOCUMENT, Rule};
+pub use levels::{EVERY_DOCUMENT, FIRST_LEVEL, Rule, needed_level};
 pub use remembered_chain::ChainLink;
 pub use restores::Restores;
 pub use role_assignment::RoleAssignment;

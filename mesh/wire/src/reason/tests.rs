@@ -90,8 +90,7 @@ fn an_error_has_a_reason_only_if_a_node_gave_one() {
     let cause = |error| serde_json::from_value::<WireError>(error).expect("an error").cause();
     let unavailable = |message: &str| json!({"code": "unavailable", "retryable": true, "message": message});
     assert_eq!(cause(json!(WireError::because(Code::Refused, Reason::Revoked))), Some(Reason::Revoked));
-    assert_eq!(cause(unavailable(&format!("{AWAITS_APPROVAL}; ask again"))), Some(Reason::AwaitsApproval));
-    assert_eq!(cause(unavailable(&format!("no lease of `{AWAITS_APPROVAL}`"))), None);
+    assert_eq!(cause(unavailable(AWAITS_APPROVAL)), None);
     let mut later = unavailable("wait");
     later["reason_code"] = "of-a-later-version".into();
     assert_eq!(cause(later), None);

@@ -1,13 +1,10 @@
-//! The only place that reads the texts of nodes, for records and errors without a code.
+//! The only place that reads the texts of nodes, for audit records without a code.
 //!
-//! Nodes of earlier versions write no codes, and cannot decode a stored record that has one. So a record has only its
-//! text while its tenant can have such nodes, and the texts below must stay.
+//! Records of tenants below level 5 have only their text, so the texts below must stay.
 //!
 //! Only the start of a record's text counts, up to the first value that a user or a machine can choose.
 
 use super::Reason;
-use crate::api::DO_NOT_STOP;
-use crate::error::{AWAITS_APPROVAL, Code, FULL_QUOTA};
 
 /// The start of the recorded reason if a renewal was refused, in contrast to a release.
 pub const RENEWAL_REFUSED: &str = "renewal refused: ";
@@ -141,18 +138,6 @@ const OF_EVIDENCE: Starts = &[
 /// Returns the reason that the text of an audit record shows.
 pub fn of_record(text: &str) -> Option<Reason> {
     find(without_renewal(text)).map(|(reason, _)| reason)
-}
-
-/// Returns the reason that the text of an error shows.
-pub(crate) fn of_error(code: Code, message: &str) -> Option<Reason> {
-    let awaits = code == Code::Unavailable && message.starts_with(AWAITS_APPROVAL);
-    let is_full = code == Code::NotAuthorised && message.ends_with(FULL_QUOTA);
-    awaits.then_some(Reason::AwaitsApproval).or(is_full.then_some(Reason::FullQuota))
-}
-
-/// Returns true if a node that reports no conditions warns that stopping it would lose data.
-pub fn forbids_stop(warning: &str) -> bool {
-    warning.contains(DO_NOT_STOP)
 }
 
 /// Returns true if a record's text is about a key that the machine already has.

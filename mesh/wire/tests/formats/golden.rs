@@ -479,29 +479,13 @@ fn backups_of_both_suites_match_the_golden_files() {
 }
 
 #[test]
-fn entries_have_no_names_that_released_gateways_cannot_read() {
-    use keymesh_wire::body::{Credential, EvidenceKind, LoginRule, NewClient, TokenRule};
-    use keymesh_wire::entries::{ClientEntry, Clients, EvidenceEntry};
+fn an_issuer_keeps_its_name_in_entries() {
+    use keymesh_wire::body::EvidenceKind;
+    use keymesh_wire::entries::EvidenceEntry;
 
     let issuer =
         EvidenceEntry { hash: BlobHash::of(b""), kind: EvidenceKind::OidcToken, der: Vec::new(), unendorsed: false };
     let json = serde_json::to_value(&issuer).expect("JSON");
     assert_eq!(json["kind"], "evidence-9");
     assert_eq!(serde_json::from_str(&json.to_string()).ok(), Some(issuer));
-
-    let plain = bodies()
-        .into_iter()
-        .find_map(|body| if let Body::AddClient(new) = body { Some(new) } else { None })
-        .expect("a client");
-    let tokens = TokenRule { issuer: "ci".into(), claims: [("sub".into(), "job".into())].into() };
-    let rule = LoginRule { tokens, audience: "keys".into(), max_age: keymesh_wire::time::Millis(60_000) };
-    let job = NewClient { credentials: vec![Credential::Login(rule)], ..plain.clone() };
-    let entry = |client| ClientEntry {
-        client,
-        statement: StatementId::from_bytes([1; 32]),
-        revoked_machines: BTreeSet::new(),
-        login: None,
-    };
-    let all = Clients { clients: vec![entry(plain), entry(job)], issuers: Vec::new() };
-    assert_eq!([4, 5].map(|level| all.clone().for_level(Level(level)).clients), [&all.clients[..1], &all.clients[..]]);
 }

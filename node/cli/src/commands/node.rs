@@ -8,7 +8,6 @@ pub mod hardware;
 pub mod protect;
 mod replace;
 mod report;
-pub mod unpack;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,7 +17,6 @@ use data_encoding::BASE64URL_NOPAD;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::generated;
 use keymesh_admin::node::admit::admit;
-use keymesh_admin::node::endorse::endorse;
 use keymesh_admin::node::invite::InviteFile;
 use keymesh_admin::node::reconnect::reconnect;
 use keymesh_admin::node::remove::{named_nodes, remove};
@@ -36,7 +34,7 @@ use keymesh_wire::suite::Suite;
 
 use self::protect::{Method, PassphraseArgs, SecretArgs};
 use crate::commands::node::report::NodeInvite;
-use crate::input::confirm::{Consent, apply, is_asked};
+use crate::input::confirm::{Consent, is_asked};
 use crate::input::new_passphrase;
 use crate::node_error::failed;
 use crate::output::Output;
@@ -109,29 +107,8 @@ In a container, `--out -` prints it.")]
     Protect(protect::Protect),
     /// Write the public key in the HSM next to a node, for a root that needs it, and generate it if necessary (preview)
     Hardware(hardware::Hardware),
-    /// Prepare a stopped node's directory for an earlier version of keymesh
-    #[command(after_help = "\
-Example, before you start the earlier version:
-  keymesh node unpack --config /var/lib/keymesh/node/node.toml
-
-Small ciphertexts share a file for each tenant, which versions up to 0.1.0 cannot read. This writes each to its own
-file. Otherwise, such a node fetches them from the other nodes. An encrypted key file becomes a plain one.")]
-    Unpack {
-        /// Read this node configuration
-        #[arg(long, value_name = "FILE")]
-        config: PathBuf,
-        #[command(flatten)]
-        passphrase: PassphraseArgs,
-    },
     /// Wait until a restart of this node interrupts nothing, because no other node is missing
     CanRestart(can_restart::CanRestart),
-    /// Sign the admissions of nodes as a founder, so that agents of earlier versions accept them without `agent.roster`
-    #[command(after_help = "\
-Example:
-  keymesh node endorse --as ann.key
-
-Agents of this version accept all nodes that operators admitted. `keymesh status` shows whose signature is missing.")]
-    Endorse,
     /// Propose to remove nodes
     #[command(after_help = "\
 Example:
@@ -257,9 +234,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Invite { config, out, passphrase } => rewrite_invite(&config, &out, &passphrase),
         Command::Protect(protect) => protect::run(env, &protect),
         Command::Hardware(command) => hardware::run(&command),
-        Command::Unpack { config, passphrase } => unpack::run(&config, &passphrase),
         Command::CanRestart(command) => can_restart::run(&command),
-        Command::Endorse => apply(env, endorse(env)?),
         Command::Remove { nodes, consent } => {
             consent.apply(env, remove(env, named_nodes(env.mesh_document()?, &nodes)?)?)
         }

@@ -43,6 +43,7 @@ pub fn apply(env: &Env, Apply { file, check, markdown, prune, consent }: &Apply)
     let difference = tenant_file::compare(env, file, if *prune { Extras::Prune } else { Extras::Keep })?;
     let mut result = difference.describe();
     if !check && difference.has_operations() {
+        difference.ensure_applicable()?;
         consent.ask(env, || result.lines())?;
         result = difference.apply(env, |plan| consent.agree(env, plan));
     }

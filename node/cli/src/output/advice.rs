@@ -36,7 +36,6 @@ const WITHOUT_CONTEXT: &[&str] = &[
     "node invite",
     "node join",
     "node protect",
-    "node unpack",
     "person new",
     "person protect",
     "plan",

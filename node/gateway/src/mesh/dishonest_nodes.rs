@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Instant;
 
-use keymesh_agent::node_pool::Times;
+use keymesh_access::node_pool::Times;
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::names::Candidate;
 use keymesh_client::system::randomness;

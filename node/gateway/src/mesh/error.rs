@@ -67,7 +67,7 @@ impl From<RequestError> for ServiceError {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::error::{AWAITS_APPROVAL, FULL_QUOTA, WireError};
+    use keymesh_wire::error::{AWAITS_APPROVAL, WireError};
 
     use super::*;
 
@@ -83,7 +83,6 @@ mod tests {
             matches!(RequestError::from(ClientError::Wire { address, source }).into(), ServiceError::AwaitsApproval(_))
         };
         assert!(awaits(WireError::because(Code::Unavailable, Reason::AwaitsApproval)));
-        assert!(awaits(WireError::new(Code::Unavailable, AWAITS_APPROVAL)), "a released node");
         assert!(!awaits(WireError::new(Code::QuorumUnavailable, format!("no answer of the term {AWAITS_APPROVAL}"))));
     }
 
@@ -102,7 +101,6 @@ mod tests {
         let address = "127.0.0.1:1".parse().expect("an address");
         let is_full = |source| RequestError::from(ClientError::Wire { address, source }).is_full_quota();
         assert!(is_full(WireError::new(Code::NotAuthorised, "any text").with_reason(Reason::FullQuota)));
-        assert!(is_full(WireError::new(Code::NotAuthorised, format!("no room; {FULL_QUOTA}"))), "a released node");
         assert!(!is_full(WireError::new(Code::NotAuthorised, "no right")));
     }
 }

@@ -299,9 +299,15 @@ mod tests {
 
     #[test]
     fn a_quota_is_full_only_if_an_honest_custodian_says_so() {
-        let full = "the tenant may hold 5 keys and has 5; destroy some, or ask for a higher quota";
+        let refused = || WireError::new(Code::NotAuthorised, "text");
         for (count, error) in [(5, ServiceError::QuotaFull), (2, ServiceError::QuotaFull), (1, ServiceError::Refused)] {
-            let refusal = |node| Err(WireError::new(Code::NotAuthorised, if node < count { full } else { "text" }));
+            let refusal = |node| {
+                Err(if node < count {
+                    refused().with_reason(keymesh_wire::reason::Reason::FullQuota)
+                } else {
+                    refused()
+                })
+            };
             assert_eq!(outcome_with((0..5).map(refusal)), Err(error));
         }
     }

@@ -114,7 +114,7 @@ sections! {
         refresh_after_ms: Option<Spanned<Time<0, TEN_YEARS_MS>>> =
             "milliseconds up to ten years, or a text such as \"30 days\"; 0 for never",
         final_after_ms: Option<Time<0, TEN_YEARS_MS>> =
-            "milliseconds up to ten years, or a text such as \"1 day\"; 0 for never",
+            "0, so that tenants below level 3 wait for `keymesh tenant upgrade`; other times have no effect",
     }
     #[derive(Default)]
     "log" LogSection {

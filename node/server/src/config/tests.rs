@@ -76,7 +76,7 @@ fn a_written_file_reads_back_and_is_never_overwritten() {
     config.allow_faults = true;
     config.clock_offset_ms = -600_000;
     config.limits.idle = Millis(1500);
-    (config.refresh_after, config.final_after) = (None, FinalAfter::Never);
+    (config.refresh_after, config.rises) = (None, Rises::WhenAdopted);
     config.tenant_keys = Some(1_000_000);
     config.tenant_limits =
         TenantLimits { rights: 101, rights_mib: 2, objects: 33, objects_mib: 4, daily_mib: 5, full_tenants: 6 };
@@ -262,7 +262,7 @@ fn encoding_and_line_endings_of_a_file_do_not_matter() {
     }
     std::fs::write(&path, b"version = 1\nname = \"Z\xfcrich\"\n").expect("to write");
     let error = Config::load(&path).expect_err("a refusal").to_string();
-    assert!(error.contains("node.toml:2:") && error.contains("0xfc"), "{error}");
+    assert!(error.contains("node.toml:2:") && error.contains("save it as UTF-8"), "{error}");
 }
 
 #[test]

@@ -1,8 +1,6 @@
 //! A node's ciphertexts: small ones in [`super::cells`], larger ones as files ([`super::blobs`]).
 //!
-//! Earlier versions only know files. Their files stay as they are and are read from there. Before a downgrade to such a
-//! version, [`Ciphertexts::unpack`] turns cells into files. While an earlier version runs, it may write a ciphertext as
-//! a file that is a cell, too, and it destroys only files. Reads and erasures here therefore cover both.
+//! Directories that the first release wrote also have small ciphertexts as files, so reads and erasures cover both places.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,8 +13,6 @@ use super::blobs::Blobs;
 use super::cells::{self, Cells, OpenedCells};
 use super::error::DiskError;
 
-/// Number of ciphertexts that are turned into files between two syncs.
-const UNPACKED_AT_ONCE: usize = 4096;
 /// Maximum number of damaged ciphertexts remembered until [`Ciphertexts::take_damaged`]. A node with more damage is
 /// better restored.
 const MAX_DAMAGED: usize = 100_000;
@@ -114,26 +110,6 @@ impl Ciphertexts {
         const { assert!(cells::LARGEST <= SMALL_CIPHERTEXT) };
         Ok(self.files.sizes(document)?.into_iter().filter(|(_, bytes)| *bytes > SMALL_CIPHERTEXT).collect())
     }
-
-    /// Turns every cell into a file, as versions without cells need them, and returns their number. If interrupted, it
-    /// can be run again: cells are destroyed once all of a document's cells are files.
-    pub fn unpack(&self) -> Result<usize, DiskError> {
-        let mut unpacked = 0;
-        for document in self.cells.documents() {
-            let hashes = self.cells.hashes(document);
-            for hashes in hashes.chunks(UNPACKED_AT_ONCE) {
-                let mut found = Vec::with_capacity(hashes.len());
-                for hash in hashes {
-                    found.extend(self.cells.get(document, *hash)?.map(|bytes| (*hash, bytes)));
-                }
-                let found: Vec<(BlobHash, &[u8])> = found.iter().map(|(hash, bytes)| (*hash, &**bytes)).collect();
-                self.files.put_all(document, &found)?;
-            }
-            unpacked += hashes.len();
-            self.cells.erase_document(document)?;
-        }
-        Ok(unpacked)
-    }
 }
 
 #[cfg(test)]
@@ -156,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn small_ciphertexts_are_cells_until_they_are_unpacked_to_files() {
+    fn small_ciphertexts_are_cells() {
         let dir = tempfile::tempdir().unwrap();
         let (small, large) = ([1; 512], [2; 513]);
         let ciphertexts = open(dir.path());
@@ -166,12 +142,7 @@ mod tests {
         let ciphertexts = open(dir.path());
         let all = ciphertexts.hashes().unwrap();
         assert_eq!(all[&DOC].len(), 3);
-        assert_eq!(ciphertexts.unpack().unwrap(), 2);
-        assert_eq!(files.hashes(DOC).unwrap(), all[&DOC]);
         assert_eq!(ciphertexts.large(DOC).unwrap(), [(BlobHash::of(&large), 513)]);
-        assert_eq!(fs::read_dir(dir.path().join("cells")).unwrap().count(), 0);
-        let ciphertexts = open(dir.path());
-        assert_eq!(ciphertexts.hashes().unwrap(), all);
         assert_eq!(ciphertexts.get(DOC, BlobHash::of(&small)).as_deref(), Some(&small[..]));
     }
 

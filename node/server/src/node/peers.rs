@@ -10,9 +10,6 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::suite::Level;
 use keymesh_wire::time::{Millis, WallTime};
 
-/// The level of the first release whose nodes count openings for others.
-const COUNTING_LEVEL: Level = Level(4);
-
 /// One other node.
 #[derive(Debug, Clone)]
 pub struct Peer {
@@ -153,26 +150,13 @@ impl Peers {
         }
     }
 
-    /// Returns the connected nodes that have at least this level.
-    pub fn up_with_level(&self, level: Level) -> Vec<NodeId> {
-        let peers = self.lock();
-        let able = peers.values().filter(|peer| peer.up && peer.level.is_some_and(|has| has >= level));
-        able.map(|peer| peer.card.node).collect()
-    }
-
     /// Returns the levels that connected nodes have reported.
     pub fn levels(&self) -> BTreeMap<NodeId, Level> {
         self.lock().iter().filter(|(_, peer)| peer.up).filter_map(|(node, peer)| Some((*node, peer.level?))).collect()
     }
 
-    /// Returns true if a node has reported at least this level.
-    pub fn has_level(&self, node: &NodeId, level: Level) -> bool {
-        self.lock().get(node).is_some_and(|peer| peer.level >= Some(level))
-    }
-
-    /// Returns true if a node can count openings: it is connected, and its release can read the request.
-    pub fn can_count(&self, node: &NodeId) -> bool {
-        self.lock().get(node).is_some_and(|peer| peer.up && peer.level >= Some(COUNTING_LEVEL))
+    pub fn is_up(&self, node: &NodeId) -> bool {
+        self.lock().get(node).is_some_and(|peer| peer.up)
     }
 
     /// Returns the audit heads that differ from those on our disk, and marks them as stored.
@@ -268,9 +252,6 @@ mod tests {
         assert_eq!(peers.compare(&node, 11, [77; 32], [11; 32]), (ChainCheck::New, None));
         peers.keep(&node, 11, [11; 32]);
         assert_eq!(peers.compare(&node, 11, [77; 32], [11; 32]), (ChainCheck::Kept, None));
-        assert_eq!(peers.up_with_level(Level(2)), []);
-        peers.connected(&node, true);
-        assert_eq!((peers.up_with_level(Level(2)).len(), peers.up_with_level(Level(1)).len()), (0, 1));
     }
 
     #[test]

@@ -11,13 +11,9 @@ use keymesh_mesh::replica::{Channel, Input};
 use keymesh_wire::ids::{NodeId, TenantId};
 use keymesh_wire::receipt::{Fork, VerifiedReceipt};
 use keymesh_wire::request::Receipt;
-use keymesh_wire::suite::Level;
 
 use super::{Command, Node};
 use crate::clock;
-
-/// The lowest level at which nodes understand [`CustodyMessage::ReceiptSeen`].
-const RECEIPTS_LEVEL: Level = Level(2);
 
 impl Node {
     /// Returns the receipt that an agent sent with its request for a key. Ignores a receipt that was signed by a clock
@@ -55,7 +51,7 @@ impl Node {
         let frame = CustodyMessage::ReceiptSeen(shown.envelope.clone()).to_frame();
         for peer in self.peers.all() {
             let node = peer.card.node;
-            if peer.up && peer.level >= Some(RECEIPTS_LEVEL) && view.counts(tenant.tenant(), &node) {
+            if peer.up && view.counts(tenant.tenant(), &node) {
                 self.send(node, Channel::Custody, frame.clone());
             }
         }

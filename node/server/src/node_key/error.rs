@@ -27,11 +27,6 @@ pub enum NodeKeyError {
     Damaged { path: PathBuf },
     #[error("key file {path} was written by a newer version ({what}); use that version")]
     Newer { path: PathBuf, what: String },
-    /// The node has a sealing key that earlier versions cannot store.
-    #[error(
-        "{path} was protected when the node was set up, so earlier versions cannot run this node; set up a new one instead"
-    )]
-    TooNew { path: PathBuf },
     /// The file with the passphrase or PIN is missing.
     #[error(
         "cannot read the passphrase or PIN, because {path} does not exist; create this file again, or correct its path"
@@ -85,7 +80,6 @@ impl NodeKeyError {
             | Self::Input(_)
             | Self::Damaged { .. }
             | Self::Newer { .. }
-            | Self::TooNew { .. }
             | Self::NoSecretFile { .. }
             | Self::NoPassphrase { .. }
             | Self::NotGiven

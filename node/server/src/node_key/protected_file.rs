@@ -7,7 +7,7 @@
 //! ```
 //!
 //! `recovery` is there if a recovery passphrase opens the file, too. The hash distinguishes a damaged file from a wrong
-//! passphrase or token. Earlier versions read the first line and report that they do not know version 2.
+//! passphrase or token.
 
 use std::io;
 use std::path::Path;

@@ -192,15 +192,10 @@ fn shares_follow_the_protection_and_return_for_earlier_versions() {
     let key = open(&fixture.key(), None).expect("opens");
     assert!(read(&key.open_shares(&data).expect("encrypted again")));
     assert!(before.get("root").is_err(), "the old key file opens no share");
-
-    assert!(unprotect(&fixture.key(), None, &data).expect("plain again"));
-    assert!(!unprotect(&fixture.key(), None, &data).expect("nothing to do"));
-    assert!(keyfile::load(&fixture.key(), KeyKind::Node).is_ok());
-    assert!(read(&before));
 }
 
 #[test]
-fn a_new_node_has_independent_secrets_that_only_new_versions_can_use() {
+fn a_new_node_has_independent_secrets() {
     let fixture = Fixture::new();
     let path = fixture.folder.path().join("new.key");
     let key = NodeKey::generate(&mut randomness());
@@ -209,9 +204,8 @@ fn a_new_node_has_independent_secrets_that_only_new_versions_can_use() {
     create(&path, &key, &protection).expect("created");
     let opened = open(&path, None).expect("opens");
     assert_eq!(opened.identity.sealing().public(), key.identity.sealing().public());
-    assert!(!opened.is_for_earlier_versions());
-    let data = DataDir::take(&fixture.folder.path().join("data")).expect("a data directory");
-    assert!(matches!(unprotect(&path, None, &data), Err(NodeKeyError::TooNew { .. })));
+    let derived = Identity::from_seed(Secret32::build(|out| out.copy_from_slice(opened.identity.expose_seed())));
+    assert_ne!(derived.sealing().public(), opened.identity.sealing().public());
     let again = create(&path, &key, &protection);
     assert!(matches!(again, Err(NodeKeyError::File(KeyFileError::Exists { .. }))));
 }

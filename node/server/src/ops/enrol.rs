@@ -52,7 +52,6 @@ impl Node {
         let view = self.view();
         let tenant = served(&view, &request.tenant)?;
         self.spend(&allowance.enrolments, &self.shared.enrolments, 1)?;
-        // Nodes of earlier versions could not read the request.
         if request.fleet.is_some() && !tenant.tenant().has(Rule::KEYS_HAVE_OWNERS) {
             return Err(WireError::because(Code::Refused, Reason::NoFleet));
         }

@@ -54,7 +54,7 @@ impl Node {
         approvals: &[StatementId],
     ) -> Result<CountedApprovals, WireError> {
         let id = RequestId::from_bytes(random_bytes());
-        let can_count = |custodian: &NodeId| *custodian == self.me || self.peers.can_count(custodian);
+        let can_count = |custodian: &NodeId| *custodian == self.me || self.peers.is_up(custodian);
         let mut collector = OpeningCollector::start(view, request, approvals, id, can_count)?;
         let (started, mut responses) = (Instant::now(), ResponseCollector::start(self, id));
         loop {

@@ -133,7 +133,7 @@ impl Node {
             self.announce_receipt(&shown);
         }
         self.metrics.quorum_releases.fetch_add(1, Ordering::Relaxed);
-        self.metrics.release_time.observe(started.elapsed());
+        self.metrics.times.release.observe(started.elapsed().as_secs_f64());
         Ok(answer)
     }
 

@@ -91,7 +91,7 @@ impl Node {
             leases: leases(&view, now),
             audit_sequence: self.audit.head().seq,
             warnings,
-            conditions: Some(conditions.iter().map(ConditionStatus::from).collect()),
+            conditions: conditions.iter().map(ConditionStatus::from).collect(),
         })
     }
 

@@ -96,7 +96,7 @@ impl Node {
                     }
                     self.health.forget_missed_lease(&request.tenant);
                     self.metrics.releases.fetch_add(1, Ordering::Relaxed);
-                    self.metrics.release_time.observe(started.elapsed());
+                    self.metrics.times.release.observe(started.elapsed().as_secs_f64());
                     return Ok(Released { key, version, recorded });
                 }
                 Decision::Refuse => {

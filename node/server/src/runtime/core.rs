@@ -188,7 +188,7 @@ impl Core {
             let written = node.audit.store_writes.measure(|| write(disk, node, writes));
             node.metrics.batches.fetch_add(1, Ordering::Relaxed);
             node.metrics.batch_writes.fetch_add(count, Ordering::Relaxed);
-            node.metrics.batch_time.observe(started.elapsed());
+            node.metrics.times.batch.observe(started.elapsed().as_secs_f64());
             written
         })?;
         if members {

@@ -38,14 +38,11 @@ use tokio::sync::oneshot;
 use self::disk::DiskState;
 pub use self::disk::Files;
 use crate::clock;
+use crate::node::conditions::surroundings;
 use crate::node::conditions::{served_tenants, token_trouble};
 use crate::node::console::Console;
 use crate::node::peers::Peer;
 use crate::node::{Command, Node};
-
-// A path of an earlier release.
-#[doc(hidden)]
-pub use crate::node::conditions::surroundings;
 
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -216,9 +216,7 @@ impl Running {
             addresses,
             custodian,
             metrics,
-            has_run_earlier_versions,
             is_restored,
-            level_since,
             warnings,
             data,
         } = opened;
@@ -228,8 +226,7 @@ impl Running {
             mesh: config.mesh,
             clock_tolerance: config.clock_max_difference,
             refresh_after: config.refresh_after,
-            blocks_after: config.final_after.wait(has_run_earlier_versions),
-            level_since,
+            rises: config.rises,
             tenant_keys: config.tenant_keys,
             tenant_creators: config.new_tenants.unwrap_or(TenantCreators::Anyone),
         };

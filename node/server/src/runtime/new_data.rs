@@ -4,9 +4,8 @@ use std::path::Path;
 
 use keymesh_mesh::state::Document;
 use keymesh_wire::ids::{BlobHash, DocumentId, MeshId};
-use keymesh_wire::suite::LEVEL;
 
-use super::open::{FIRST_BLOCK, FIRST_LEVEL, RESTORED};
+use super::open::{FIRST_BLOCK, RESTORED};
 use super::recover::open_store;
 use crate::disk::cold_store::put_link;
 use crate::disk::error::DiskError;
@@ -57,7 +56,6 @@ impl NewData {
         let mut batch = Batch::new();
         document.chain().iter().for_each(|link| put_link(&mut batch, document.id(), link));
         if document.id() == DocumentId::from(self.mesh) {
-            batch.put_meta(FIRST_LEVEL, LEVEL.0.to_be_bytes());
             batch.put_meta(RESTORED, Vec::new());
             if let Some(first) = document.blocks().first() {
                 batch.put_meta(FIRST_BLOCK, *first.proposal.as_bytes());

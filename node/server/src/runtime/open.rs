@@ -20,8 +20,6 @@ use keymesh_wire::limits::STATEMENT_BYTES;
 use keymesh_wire::membership;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::suite::LEVEL;
-use keymesh_wire::time::WallTime;
 
 use super::RuntimeError;
 use super::addresses::own::reached_at;
@@ -63,22 +61,14 @@ pub struct Opened {
     /// What the node remembers and limits as a custodian.
     pub custodian: Custodian,
     pub metrics: Arc<Metrics>,
-    /// True if the node may have run a version that does not support the present level.
-    pub has_run_earlier_versions: bool,
     /// True if the node's data comes from a backup.
     pub is_restored: bool,
-    /// The time at which the node first ran a version of the present level; zero if it never ran an earlier one.
-    pub level_since: WallTime,
     /// Warnings for the operator.
     pub warnings: Vec<Warning>,
     /// Locks the data directory while the node runs.
     pub data: DataDir,
 }
 
-/// Key of the store's record of the first software level that the node ran. Earlier versions do not write it.
-pub(super) const FIRST_LEVEL: &str = "first-level";
-/// Key of the store's record of the present software level, and the time at which the node first ran it.
-const LEVEL_SINCE: &str = "level-since";
 /// Key of the store's record of the mesh's first block, if an operator authenticated it.
 pub(super) const FIRST_BLOCK: &str = "first-block";
 /// Key of the store's record that the data comes from a backup.
@@ -106,7 +96,7 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let Loaded { store, mut statements, knows_mesh } = open_store(config.mesh, &data, &mut warnings)?;
     warnings.extend(kept_stores(&data)?);
     if !knows_mesh {
-        import_genesis(&config, &data, &store)?;
+        import_genesis(&config, &store)?;
         recover_mesh(config.mesh, &data, &store)?;
         statements = 0;
         store.for_each(Family::Statements, &[], &mut |_| statements += 1)?;
@@ -119,9 +109,6 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     let OpenedCiphertexts { ciphertexts, warnings: unreadable } = ciphertexts?;
     let archive = archive?;
     warnings.extend(unreadable.into_iter().map(Warning::from));
-    let first_level = store.meta(FIRST_LEVEL)?.and_then(|bytes| Some(u16::from_be_bytes(bytes.try_into().ok()?)));
-    let has_run_earlier_versions = first_level.is_none_or(|first| first < LEVEL.0);
-    let level_since = if has_run_earlier_versions { level_since(&store)? } else { WallTime(0) };
     let is_restored = store.meta(RESTORED)?.is_some();
     stored.first_block = first_block(&store)?;
     let slots = key.open_shares(&data)?;
@@ -171,9 +158,7 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
         addresses,
         custodian,
         metrics,
-        has_run_earlier_versions,
         is_restored,
-        level_since,
         warnings,
         data,
     })
@@ -185,36 +170,15 @@ fn first_block(store: &RedbStore) -> Result<Option<StatementId>, DiskError> {
     Ok(stored.and_then(|bytes| Some(StatementId::from_bytes(bytes.try_into().ok()?))))
 }
 
-/// Returns the time at which this node first ran a version of the present level, and records it.
-fn level_since(store: &RedbStore) -> Result<WallTime, DiskError> {
-    let known = store.meta(LEVEL_SINCE)?.and_then(|bytes| {
-        let (level, since) = bytes.split_first_chunk::<2>()?;
-        let is_present = u16::from_be_bytes(*level) >= LEVEL.0;
-        is_present.then_some(WallTime(u64::from_be_bytes(since.try_into().ok()?)))
-    });
-    if let Some(since) = known {
-        return Ok(since);
-    }
-    let now = clock::wall();
-    let mut batch = Batch::new();
-    batch.put_meta(LEVEL_SINCE, [&LEVEL.0.to_be_bytes()[..], &now.0.to_be_bytes()].concat());
-    store.commit(&batch)?;
-    Ok(now)
-}
-
 /// Reads the mesh's genesis from its file on the first start. If there is no file, restoring the replica reports what
 /// is missing.
-fn import_genesis(config: &Config, data: &DataDir, store: &RedbStore) -> Result<(), RuntimeError> {
+fn import_genesis(config: &Config, store: &RedbStore) -> Result<(), RuntimeError> {
     let Some(path) = genesis_file(config) else { return Ok(()) };
     let wrong = |what: String| RuntimeError::Genesis { path: path.clone(), what };
     let bytes = std::fs::read(&path).map_err(|error| wrong(error.to_string()))?;
     let statement = read_genesis(&bytes, config.mesh).map_err(wrong)?;
     let mut batch = Batch::new();
     batch.put_statement(statement.document(), statement.id(), statement.bytes());
-    // A node that only lost its store has this copy.
-    if data.mesh_copy().read()?.is_empty() {
-        batch.put_meta(FIRST_LEVEL, LEVEL.0.to_be_bytes());
-    }
     store.commit(&batch)?;
     tracing::info!(path = %path.display(), mesh = %config.mesh, "read the mesh's genesis");
     Ok(())

@@ -22,7 +22,7 @@ use crate::disk::store::statement_of_key;
 use crate::disk::{Batch, DataDir, Family, Record, RedbStore, Store};
 use crate::node::warnings::Warning;
 
-/// The level of the store: that of 0.1.0, so that 0.1.0 can open the store again.
+/// The level in the store's header. Its format has never changed.
 const STORE_LEVEL: u32 = 1;
 
 /// Time for which operators see the warning that the store was older.

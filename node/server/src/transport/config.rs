@@ -11,8 +11,6 @@ use zeroize::Zeroizing;
 pub const MAX_FRAME: usize = 1024 * 1024;
 
 /// The kinds of traffic between nodes. Each has its own stream, so that none waits behind another.
-///
-/// Add a channel for each new kind of message: nodes of earlier versions refuse its protocol and continue to work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Channel {
@@ -20,17 +18,17 @@ pub enum Channel {
     Spread,
     /// Requests and responses between custodians: requests, partials, sealed shares.
     Custody,
-    /// Signed records of the nodes' addresses. Optional.
+    /// Signed records of the nodes' addresses.
     Addresses,
-    /// Repairs of shares with one-time keys. Optional.
+    /// Repairs of shares with one-time keys.
     Repair,
-    /// Comparisons of documents by bucket. Optional.
+    /// Comparisons of documents by bucket.
     Compare,
-    /// Messages between custodians that a common peer passes on. Optional.
+    /// Messages between custodians that a common peer passes on.
     Relay,
-    /// Queries of web consoles, and their answers. Optional.
+    /// Queries of web consoles, and their answers.
     Console,
-    /// The ballots that voters announce. Optional.
+    /// The ballots that voters announce.
     Ballots,
 }
 
@@ -60,15 +58,6 @@ impl Channel {
             Self::Relay => "/keymesh/relay/1",
             Self::Console => "/keymesh/console/1",
             Self::Ballots => "/keymesh/ballots/1",
-        }
-    }
-
-    /// Returns true if a peer may lack this protocol, as nodes of earlier versions do. Frames for such a peer are
-    /// refused with [`SendError::Down`](super::SendError::Down); its other channels are not affected.
-    pub const fn is_optional(self) -> bool {
-        match self {
-            Self::Spread | Self::Custody => false,
-            Self::Addresses | Self::Repair | Self::Compare | Self::Relay | Self::Console | Self::Ballots => true,
         }
     }
 
@@ -104,7 +93,7 @@ impl fmt::Display for Channel {
 /// The protocols that carry the bytes. Both authenticate the peer by its node key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Carrier {
-    /// TCP with TLS or Noise, and Yamux.
+    /// TCP with TLS and Yamux.
     Tcp,
     /// QUIC over UDP.
     Quic,

@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use super::OUTDATED_PEER;
 use super::backoff::jitter;
 use super::config::{Carrier, Channel, Limits};
 use super::events::EventSender;
@@ -357,13 +358,11 @@ impl Driver {
                 if peer.outbound[channel.index()] != Some(connection) {
                     return;
                 }
-                if channel.is_optional() && matches!(reason, Failure::Unsupported) {
-                    // Keep the entry, so that the stream is not requested again on this connection.
-                    peer.link.set_unsupported(channel);
-                } else {
-                    peer.outbound[channel.index()] = None;
-                    peer.reopen_at[channel.index()] = Some(Instant::now() + jitter(REOPEN_AFTER));
+                if matches!(reason, Failure::Unsupported) && !std::mem::replace(&mut peer.is_outdated, true) {
+                    tracing::warn!(node = %peer.link.node, %channel, "{OUTDATED_PEER}");
                 }
+                peer.outbound[channel.index()] = None;
+                peer.reopen_at[channel.index()] = Some(Instant::now() + jitter(REOPEN_AFTER));
             }
         }
     }
@@ -377,9 +376,8 @@ impl Driver {
                     peer.link.set_round_trip(round_trip);
                 }
             }
-            Err(ping::Failure::Unsupported) => peer.unwatch(event.connection),
             // The beat already counts this silence, and libp2p reopens a broken stream.
-            Err(ping::Failure::Timeout | ping::Failure::Other { .. }) => {}
+            Err(_) => {}
         }
     }
 

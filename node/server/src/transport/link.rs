@@ -65,8 +65,6 @@ struct Session {
     /// Number of the latest session. Two sessions of one link never have the same number.
     number: u64,
     up: bool,
-    /// Channels whose protocol the peer lacks, by their index.
-    unsupported: [bool; Channel::COUNT],
     streams: Handover,
 }
 
@@ -117,26 +115,17 @@ impl Link {
         if !session.up {
             session.up = true;
             session.number += 1;
-            let spoken = self.outboxes.iter().zip(session.unsupported).filter(|(_, unsupported)| !unsupported);
-            spoken.for_each(|(outbox, _)| outbox.open());
+            self.outboxes.iter().for_each(|outbox| outbox.open());
         }
         session.streams[channel.index()][direction.index()] = Some(stream);
         drop(session);
         self.changed.notify_one();
     }
 
-    /// Refuses frames for a channel whose protocol the peer lacks, until the peer has been down.
-    pub(super) fn set_unsupported(&self, channel: Channel) {
-        let mut session = self.session();
-        session.unsupported[channel.index()] = true;
-        self.counters(channel).dropped_frames.add(self.outbox(channel).close());
-    }
-
     /// Ends the session, if there is one, and drops the frames that were queued for it.
     pub(super) fn end_session(&self) {
         let mut session = self.session();
         session.up = false;
-        session.unsupported = Default::default();
         session.streams = Handover::default();
         self.round_trip_micros.store(UNKNOWN, Ordering::Relaxed);
         for channel in Channel::ALL {

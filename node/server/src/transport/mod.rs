@@ -48,6 +48,9 @@ use driver::{DesiredState, Driver, Links, Parts};
 use outbox::Refusal;
 use refusals::Refusals;
 
+const OUTDATED_PEER: &str =
+    "a peer lacks a protocol, so it runs a version before 0.5.0; upgrade that node to 0.5.0, and then to this version";
+
 /// An error that prevents a transport from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum TransportError {
@@ -72,7 +75,7 @@ pub enum TransportError {
     /// The seed gives no key that libp2p accepts.
     #[error("the identity seed was not accepted: {reason}")]
     Identity { reason: String },
-    #[error("cannot set up TLS or Noise with the node's key: {reason}")]
+    #[error("cannot set up TLS with the node's key: {reason}")]
     Encryption { reason: String },
     /// The call was not made on a tokio runtime.
     #[error("a transport starts only inside a tokio runtime")]

@@ -31,8 +31,6 @@ struct Connection {
     since: Instant,
     /// Beats since the peer last answered on it.
     silent: u32,
-    /// False for a peer that lacks the ping protocol. Only the operating system detects that such a connection is dead.
-    is_watched: bool,
 }
 
 /// A listed peer.
@@ -50,6 +48,8 @@ pub(super) struct Peer {
     /// The connection that carries our stream of each channel, or on which the stream was requested.
     pub(super) outbound: [Option<ConnectionId>; Channel::COUNT],
     pub(super) reopen_at: [Option<Instant>; Channel::COUNT],
+    /// True if the log has said that the peer lacks a protocol.
+    pub(super) is_outdated: bool,
     pub(super) dialing: Option<ConnectionId>,
     pub(super) dial_at: Option<Instant>,
     /// Number of attempts since the last connection. It selects the group and the carrier.
@@ -70,6 +70,7 @@ impl Peer {
             connections: Vec::new(),
             outbound: [None; Channel::COUNT],
             reopen_at: [None; Channel::COUNT],
+            is_outdated: false,
             dialing: None,
             dial_at: None,
             attempt: 0,
@@ -126,7 +127,7 @@ impl Peer {
         for connection in &replaced {
             self.forget(*connection);
         }
-        self.connections.push(Connection { id, since: now, silent: 0, is_watched: true });
+        self.connections.push(Connection { id, since: now, silent: 0 });
         self.dial_at = None;
         replaced
     }
@@ -135,13 +136,6 @@ impl Peer {
     pub(super) fn answered(&mut self, connection: ConnectionId) {
         for known in self.connections.iter_mut().filter(|known| known.id == connection) {
             known.silent = 0;
-        }
-    }
-
-    /// Records that the peer does not support pings on a connection.
-    pub(super) fn unwatch(&mut self, connection: ConnectionId) {
-        for known in self.connections.iter_mut().filter(|known| known.id == connection) {
-            known.is_watched = false;
         }
     }
 
@@ -154,7 +148,7 @@ impl Peer {
         for connection in &mut self.connections {
             connection.silent = if is_alive { 0 } else { connection.silent + 1 };
         }
-        let dead = self.connections.iter().filter(|known| known.is_watched && known.silent >= MAX_SILENT_BEATS);
+        let dead = self.connections.iter().filter(|known| known.silent >= MAX_SILENT_BEATS);
         dead.map(|known| known.id).collect()
     }
 

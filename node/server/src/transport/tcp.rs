@@ -1,11 +1,7 @@
-//! Connections over TCP: TLS 1.3 with X25519MLKEM768, or Noise with nodes of earlier versions, and Yamux inside.
-//!
-//! A later quantum computer can decrypt recorded Noise, and the choice between both is not authenticated. So inside Noise,
-//! where no third party can alter it, a node first offers [`KNOWS_TLS`]. Earlier versions decline it. If the peer accepts
-//! it, a third party has removed the offer of TLS, and both nodes close the connection before any frame is sent. Nodes
-//! remember nothing about their peers for this, so a peer can return to an earlier version.
+//! Connections over TCP: TLS 1.3 with X25519MLKEM768, and Yamux inside.
 
 use std::io;
+use std::sync::Once;
 
 use futures::{AsyncRead, AsyncWrite};
 use libp2p::core::muxing::StreamMuxerBox;
@@ -13,17 +9,14 @@ use libp2p::core::transport::Boxed;
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
 use libp2p::core::{Endpoint, Negotiated, UpgradeInfo};
 use libp2p::identity::Keypair;
-use libp2p::{PeerId, Transport as _, noise, tcp, tls, yamux};
-use multistream_select::{Version, dialer_select_proto, listener_select_proto};
+use libp2p::{PeerId, Transport as _, tcp, tls, yamux};
+use multistream_select::{NegotiationError, Version, dialer_select_proto, listener_select_proto};
 use rustls::NamedGroup;
 
-use super::TransportError;
+use super::{OUTDATED_PEER, TransportError};
 
 const TLS: &str = "/tls/1.0.0";
-const NOISE: &str = "/noise";
 const YAMUX: &str = "/yamux/1.0.0";
-/// Not a protocol: a node offers and accepts it to show that it would have used TLS.
-const KNOWS_TLS: &str = "/keymesh/knows-tls/1";
 
 /// Yamux grants every stream 256 KiB and lets busy streams share the rest of one GiB per connection. libp2p only
 /// exposes the number of streams. This number leaves 16 MiB to share. A peer cannot use that many, because streams
@@ -35,76 +28,52 @@ type Connection = (PeerId, StreamMuxerBox);
 
 /// Returns the transport of the node with this key.
 pub(super) fn transport(keypair: &Keypair) -> Result<Boxed<Connection>, TransportError> {
-    let handshake = Handshake::new(keypair)?;
+    let config = tls::Config::new(keypair).map_err(|error| TransportError::Encryption { reason: error.to_string() })?;
     let sockets = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    Ok(sockets.and_then(move |socket, point| handshake.run(socket, point.to_endpoint(), &[TLS, NOISE])).boxed())
+    Ok(sockets.and_then(move |socket, point| connect(config, socket, point.to_endpoint())).boxed())
 }
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket for S {}
 
-#[derive(Clone)]
-struct Handshake {
-    tls: tls::Config,
-    noise: noise::Config,
+async fn connect(config: tls::Config, socket: impl Socket, side: Endpoint) -> io::Result<Connection> {
+    // A lazy dialer would learn of a refusal only as a failed handshake.
+    let socket = select(socket, side, TLS, Version::V1).await.map_err(|error| match (error, side) {
+        (NegotiationError::Failed, Endpoint::Dialer) => {
+            static WARNING: Once = Once::new();
+            WARNING.call_once(|| tracing::warn!(protocol = TLS, "{OUTDATED_PEER}"));
+            io::Error::other(OUTDATED_PEER)
+        }
+        (error, _) => error.into(),
+    })?;
+    secure(config, socket, side).await
 }
 
-impl Handshake {
-    fn new(keypair: &Keypair) -> Result<Self, TransportError> {
-        let failed = |reason: &dyn ToString| TransportError::Encryption { reason: reason.to_string() };
-        Ok(Self {
-            tls: tls::Config::new(keypair).map_err(|error| failed(&error))?,
-            noise: noise::Config::new(keypair).map_err(|error| failed(&error))?,
-        })
+async fn secure(config: tls::Config, socket: impl Socket, side: Endpoint) -> io::Result<Connection> {
+    let (peer, socket) = upgrade(config, socket, side, TLS).await?;
+    let group = socket.get_ref().1.negotiated_key_exchange_group().map(|group| group.name());
+    if group != Some(NamedGroup::X25519MLKEM768) {
+        return Err(io::Error::other("the peer uses TLS without the key exchange X25519MLKEM768"));
     }
-
-    /// Secures a connection with the first of the protocols in `offer` that the peer knows.
-    async fn run(self, socket: impl Socket, side: Endpoint, offer: &'static [&'static str]) -> io::Result<Connection> {
-        match select(socket, side, offer).await? {
-            (TLS, socket) => self.with_tls(socket, side).await,
-            (_, socket) => self.with_noise(socket, side).await,
-        }
-    }
-
-    async fn with_tls(self, socket: impl Socket, side: Endpoint) -> io::Result<Connection> {
-        let (peer, socket) = upgrade(self.tls, socket, side, TLS).await?;
-        let group = socket.get_ref().1.negotiated_key_exchange_group().map(|group| group.name());
-        if group != Some(NamedGroup::X25519MLKEM768) {
-            return Err(io::Error::other("the peer uses TLS without the key exchange X25519MLKEM768"));
-        }
-        let (_, socket) = select(socket, side, &[YAMUX]).await?;
-        Ok((peer, multiplex(socket, side).await?))
-    }
-
-    async fn with_noise(self, socket: impl Socket, side: Endpoint) -> io::Result<Connection> {
-        let (peer, socket) = upgrade(self.noise, socket, side, NOISE).await?;
-        match select(socket, side, &[KNOWS_TLS, YAMUX]).await? {
-            (KNOWS_TLS, _) => Err(io::Error::other(
-                "the peer knows TLS, but Noise was negotiated; check what alters the traffic between the two nodes",
-            )),
-            (_, socket) => Ok((peer, multiplex(socket, side).await?)),
-        }
-    }
+    let socket = select(socket, side, YAMUX, Version::V1Lazy).await?;
+    let mut config = yamux::Config::default();
+    config.set_max_num_streams(YAMUX_STREAMS);
+    Ok((peer, StreamMuxerBox::new(upgrade(config, socket, side, YAMUX).await?)))
 }
 
-/// Agrees on one of the protocols with the peer. The dialer's order counts.
+/// Agrees on the protocol with the peer.
 async fn select<S: Socket>(
     socket: S,
     side: Endpoint,
-    protocols: &'static [&'static str],
-) -> io::Result<(&'static str, Negotiated<S>)> {
-    let protocols = protocols.to_vec();
-    Ok(match side {
-        Endpoint::Dialer => dialer_select_proto(socket, protocols, Version::V1Lazy).await?,
-        Endpoint::Listener => listener_select_proto(socket, protocols).await?,
-    })
-}
-
-async fn multiplex(socket: impl Socket, side: Endpoint) -> io::Result<StreamMuxerBox> {
-    let mut config = yamux::Config::default();
-    config.set_max_num_streams(YAMUX_STREAMS);
-    upgrade(config, socket, side, YAMUX).await.map(StreamMuxerBox::new)
+    protocol: &'static str,
+    version: Version,
+) -> Result<Negotiated<S>, NegotiationError> {
+    let (_, socket) = match side {
+        Endpoint::Dialer => dialer_select_proto(socket, [protocol], version).await?,
+        Endpoint::Listener => listener_select_proto(socket, [protocol]).await?,
+    };
+    Ok(socket)
 }
 
 /// Runs this node's side of a protocol's handshake.
@@ -139,31 +108,33 @@ mod tests {
         (dialer, listener.accept().await.expect("accepted").0)
     }
 
-    /// Connects two nodes; the listener receives this offer. Returns whether each one authenticated the other.
-    async fn connect(offer: &'static [&'static str]) -> [Result<bool, String>; 2] {
-        let keys = [Keypair::generate_ed25519(), Keypair::generate_ed25519()];
-        let run = |me: usize, socket, side, offer| {
-            let (handshake, other) = (Handshake::new(&keys[me]).expect("a key"), keys[1 - me].public().to_peer_id());
-            async move {
-                let connected = handshake.run(tcp::tokio::TcpStream(socket), side, offer).await;
-                let (peer, mut streams) = connected.map_err(|error| error.to_string())?;
-                // The dialer names Yamux only when it begins to use the connection.
-                assert!(std::future::poll_fn(|cx| streams.poll_unpin(cx)).now_or_never().is_none(), "it stays open");
-                Ok((peer == other, streams))
-            }
-        };
-        let (dialer, listener) = sockets().await;
-        let both =
-            tokio::join!(run(0, dialer, Endpoint::Dialer, offer), run(1, listener, Endpoint::Listener, &[TLS, NOISE]));
-        <[_; 2]>::from(both).map(|result| result.map(|(is_other, _)| is_other))
+    fn config(key: &Keypair) -> tls::Config {
+        tls::Config::new(key).expect("a key")
     }
 
     #[tokio::test]
-    async fn nodes_of_this_version_use_tls_and_refuse_noise() {
-        assert_eq!(connect(&[TLS, NOISE]).await, [Ok(true), Ok(true)]);
-        for result in connect(&[NOISE]).await {
-            assert!(result.as_ref().is_err_and(|error| error.contains("knows TLS")), "{result:?}");
-        }
+    async fn both_nodes_authenticate_each_other() {
+        let keys = [Keypair::generate_ed25519(), Keypair::generate_ed25519()];
+        let run = async |me: usize, socket, side| {
+            let (peer, mut streams) =
+                connect(config(&keys[me]), tcp::tokio::TcpStream(socket), side).await.expect("connected");
+            // The dialer names Yamux only when it begins to use the connection.
+            assert!(std::future::poll_fn(|cx| streams.poll_unpin(cx)).now_or_never().is_none(), "it stays open");
+            assert_eq!(peer, keys[1 - me].public().to_peer_id());
+            streams
+        };
+        let (dialer, listener) = sockets().await;
+        drop(tokio::join!(run(0, dialer, Endpoint::Dialer), run(1, listener, Endpoint::Listener)));
+    }
+
+    #[tokio::test]
+    async fn a_peer_without_tls_is_refused_with_the_remedy() {
+        let (dialer, listener) = sockets().await;
+        let (dialed, _) = tokio::join!(
+            connect(config(&Keypair::generate_ed25519()), tcp::tokio::TcpStream(dialer), Endpoint::Dialer),
+            select(tcp::tokio::TcpStream(listener), Endpoint::Listener, "/noise", Version::V1)
+        );
+        assert_eq!(dialed.map(drop).expect_err("refused").to_string(), OUTDATED_PEER);
     }
 
     #[tokio::test]
@@ -177,9 +148,8 @@ mod tests {
             .with_no_client_auth()
             .with_cert_resolver(usual.cert_resolver);
         let (dialer, listener) = sockets().await;
-        let handshake = Handshake::new(&Keypair::generate_ed25519()).expect("a key");
         let (dialed, _) = tokio::join!(
-            handshake.with_tls(tcp::tokio::TcpStream(dialer), Endpoint::Dialer),
+            secure(self::config(&Keypair::generate_ed25519()), tcp::tokio::TcpStream(dialer), Endpoint::Dialer),
             tokio_rustls::TlsAcceptor::from(Arc::new(config)).accept(listener)
         );
         let error = dialed.map(drop).expect_err("refused").to_string();

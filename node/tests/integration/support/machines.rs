@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use keymesh_agent::enrol::Evidence;
+use keymesh_access::enrol::Evidence;
 use keymesh_testnet::metadata::{InstanceSpec, Signer, make_signer, sign_document, wall_now};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{Nonce, RequestId, TenantId};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use keymesh_agent::node_pool::CachedRequest;
-use keymesh_agent::quorum::{BlindReleaseRequest, KeyRequest};
+use keymesh_access::node_pool::CachedRequest;
+use keymesh_access::quorum::{BlindReleaseRequest, KeyRequest};
 use keymesh_client::client::{Client, Session, Trust};
 use keymesh_custody::{Ristretto, RootPublic};
 use keymesh_mesh::state::Document;
@@ -18,6 +18,7 @@ use keymesh_wire::request::Receipt;
 use keymesh_wire::sealing::{SealingPublic, SealingSecret, seal_to};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::LEVEL;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -62,6 +63,16 @@ impl Tenant {
             CheckedStatement::sign(&Body::TenantGenesis(body), None, vec![], WallTime(3), &admin()).expect("valid");
         submit(door, &Trust::Pinned(node), vec![genesis.bytes().to_vec()], vec![]);
         Self { id: TenantId::from(genesis.id()), door, node, heads: vec![genesis.id()], number: 0 }
+    }
+
+    /// Raises the tenant to the newest level, which the command line needs for most changes.
+    pub fn raise(&mut self, mesh: &Mesh) {
+        self.say(&Body::AdoptLevel(LEVEL), &admin(), vec![]);
+        for place in 0..mesh.places.len() {
+            eventually("the level", || {
+                (mesh.node(place).view().tenant(&self.id)?.tenant().level == Some(LEVEL)).then_some(())
+            });
+        }
     }
 
     pub fn trust(&self) -> Trust {

@@ -53,20 +53,10 @@ pub const STEPS: &[Step] = &[
         name: "write-user-data",
         weight: |model| model.weight(model.has_fleet, 1),
         run: |life| {
-            // Earlier releases lack the options.
-            let help = life.keymesh("ann").run(["fleet", "file", "--help"])?.stdout;
-            let knows = |option| String::from_utf8_lossy(&help).contains(option);
-            if !knows("--mount") {
-                return Ok(());
-            }
             let line =
                 format!("fleet file {FLEET} --out {FLEET}.join --disk data --new-disk --mount /srv/data --service app");
-            if knows("--copy-files") {
-                life.must(&life.founder(), &format!("{line} --copy-files --encrypt-root"))?;
-                edit_user_data(life)?;
-            } else {
-                life.must(&life.founder(), &line)?;
-            }
+            life.must(&life.founder(), &format!("{line} --copy-files --encrypt-root"))?;
+            edit_user_data(life)?;
             check_user_data(life)
         },
     },
@@ -136,10 +126,6 @@ pub fn reconnect(life: &mut Life) -> Result<(), Fault> {
 }
 
 fn launch(life: &mut Life) -> Result<(), Fault> {
-    // Earlier releases lack the command.
-    if !life.keymesh("ann").run(["fleet", "--help"])?.succeeded() {
-        return Ok(());
-    }
     if !life.model.has_fleet {
         for line in Account::Gcp.commands(&life.net, FLEET)? {
             life.must_agree(&line)?;
@@ -161,10 +147,6 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     let (from, machine) = (start(life, old)?.dir, start(life, new)?);
     let FleetMachine { agent, instance, dir, .. } = &machine;
     let disk = fs::read(from.join("data.img")).map_err(TestnetError::io("read the disk in", &from))?;
-    // Under the rules of earlier releases, machines mark no disks and ask for none.
-    if memchr::memmem::find(&disk, b"keymesh-disk").is_none() {
-        return Ok(());
-    }
     let moved =
         fs::remove_dir_all(dir).and_then(|()| fs::create_dir(dir)).and_then(|()| fs::write(dir.join("data.img"), disk));
     moved.map_err(TestnetError::io("move the disk to", dir))?;

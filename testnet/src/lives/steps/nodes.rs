@@ -214,8 +214,7 @@ fn announce(life: &mut Life) -> Result<(), Fault> {
 fn replace(life: &mut Life) -> Result<(), Fault> {
     let lost = life.model.nodes_in(NodeState::Lost);
     let old = life.dice.pick(if lost.is_empty() { &life.model.root().custodians } else { &lost });
-    // Earlier releases lack the command.
-    if life.dice.one_in(2, "one command") && life.keymesh("ann").run(["node", "replace", "--help"])?.succeeded() {
+    if life.dice.one_in(2, "one command") {
         return replace_with_one_command(life, &old);
     }
     let new = add(life, 1)?;
@@ -237,9 +236,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         (format!("node replace {old} --with {}/invite.json", place.name), life.dice.shuffle(FOUNDERS));
     life.interrupt(&life.keymesh(&order[0]), &line)?;
     life.model.nodes.insert(place.name.to_owned(), NodeState::Member);
-    // Earlier releases neither wait nor save logs.
-    let is_current = output(&life.keymesh("ann").run(["node", "replace", "--help"])?).contains("--wait-for-others");
-    if is_current && !life.dice.one_in(3, "only scripts") {
+    if !life.dice.one_in(3, "only scripts") {
         replace_at_terminals(life, &line)?;
     }
     let (mut is_done, mut advice) = (false, String::new());
@@ -259,7 +256,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         }
     }
     Check::Manual.require(is_done, format!("`keymesh {line}` does not end although everyone has run it: {advice}"))?;
-    let saves = life.model.nodes.remove(old) == Some(NodeState::Member) && is_current;
+    let saves = life.model.nodes.remove(old) == Some(NodeState::Member);
     if saves {
         life.say(format!("ann$ keymesh audit save {old}"));
         life.soon(|| life.look(&format!("audit save {old}")))?;
@@ -267,12 +264,10 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
     life.net.kill(&[life.net.at(old)]);
     update_nodes(life)?;
     announce(life)?;
-    if is_current {
-        let missing = life.soon(|| life.look("report instances"))?.value["missing_logs"].take();
-        let is_missing = list(&missing).iter().any(|log| log["name"] == old);
-        Check::Effect
-            .require(is_missing != saves, format!("the log of {old} is saved: {saves}, but reports lack {missing}"))?;
-    }
+    let missing = life.soon(|| life.look("report instances"))?.value["missing_logs"].take();
+    let is_missing = list(&missing).iter().any(|log| log["name"] == old);
+    Check::Effect
+        .require(is_missing != saves, format!("the log of {old} is saved: {saves}, but reports lack {missing}"))?;
     let has_left = |model: &Model| !model.root().custodians.iter().any(|node| node == old);
     life.await_roots("the old node is no custodian", has_left)?;
     life.restart_gateway()

@@ -11,10 +11,6 @@ pub const STEPS: &[Step] =
     &[Step { name: "move-owned-key", weight: |model| model.weight(model.keys_in(KeyState::Active).len() < 6, 3), run }];
 
 fn run(life: &mut Life) -> Result<(), Fault> {
-    // Earlier releases lack the command.
-    if !life.keymesh("ann").run(["key", "assign", "--help"])?.succeeded() {
-        return Ok(());
-    }
     let (first, next) = (life.dice.name("owner"), life.dice.name("heir"));
     let path = format!("{}/{first}", life.dice.pick(["pay/disks", "pay/fast"]));
     add(life, &first, &format!("--key {path} --permit"))?;

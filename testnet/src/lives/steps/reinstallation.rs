@@ -8,7 +8,7 @@ use super::machines::revocable;
 use super::{Step, disks, production};
 use crate::error::TestnetError;
 use crate::fleet::FleetMachine;
-use crate::lives::commands::{output, words};
+use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FIRST_KEY, FOUNDERS};
@@ -29,10 +29,6 @@ pub const STEPS: &[Step] = &[
 
 fn reinstall(life: &mut Life) -> Result<(), Fault> {
     let (person, machine, old) = (life.founder(), life.dice.pick(revocable(&life.model)), life.dice.name("old"));
-    // Earlier releases lack the option.
-    if !output(&life.keymesh(&person).run(["machine", "add", "--help"])?).contains("--replace") {
-        return Ok(());
-    }
     let agent = life.agent(&machine).json(["identity", "show", "--json"])?.text("/agent")?;
     life.say(format!("{machine} is reinstalled, and {old} has a copy of its former system"));
     let [folder, copy] = [&machine, &old].map(|name| life.net.dir.join("instances").join(name));

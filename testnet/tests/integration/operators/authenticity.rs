@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use std::{fs, thread};
 
-use keymesh_agent::client::Trust;
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::keys::{self, Class};
+use keymesh_access::keys::Class;
+use keymesh_access::node_pool::{Candidate, NodePool, Times};
+use keymesh_access::quorum::KeyRequest;
 use keymesh_agent::luks::header::Header;
-use keymesh_agent::node_pool::{Candidate, NodePool, Times};
-use keymesh_agent::quorum::KeyRequest;
 use keymesh_agent::volume::receipt;
+use keymesh_client::client::Trust;
 use keymesh_client::committee_proof::EndorsedCommittees;
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
@@ -170,7 +170,7 @@ fn another_process_cannot_repeat_an_approved_opening() {
     settle(&mesh);
 
     // This process has what a copy of the disk has: the agent's key, and the receipts in the headers.
-    let identity = keyfile::load(&instance.identity, KeyKind::Agent).expect("the agent's key").into();
+    let identity = std::sync::Arc::new(keyfile::load(&instance.identity, KeyKind::Agent).expect("the agent's key"));
     let (id, tenant) = (net.members().expect("the members").mesh(), mesh.tenant.id.parse().expect("an id"));
     let candidates = net.nodes.iter().map(|node| Candidate { address: node.door(), zone: None }).collect();
     let times = Times { total: Duration::from_secs(3), ..Times::default() };
@@ -185,7 +185,10 @@ fn another_process_cannot_repeat_an_approved_opening() {
         let receipt = receipt::last(&Header::read(file.as_ref()).expect("a header")).expect("a receipt");
         let repeated = KeyRequest { mesh: id, tenant, key, version: None, root: None, receipt };
         let waits = || {
-            let error = keys::get(&pool, &identity, &repeated, class).expect_err("the copy gets no key").to_string();
+            let error = keymesh_access::Agent::new(pool.clone(), identity.clone())
+                .unchecked_key(&repeated, class)
+                .expect_err("the copy gets no key")
+                .to_string();
             Ok(if error.contains(AWAITS_APPROVAL) { Ok(()) } else { Err(error) })
         };
         net.wait("the need for a new approval", TIMEOUT, waits).expect("the copy waits, and raises no alarm");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use keymesh_admin::root::change::{Selection, reshare};
 use keymesh_admin::session::env::{Env, Options, Unattended};
 use keymesh_admin::warning::WarningKind;
-use keymesh_agent::keyfile::{self, KeyKind};
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_mesh::custody::slot::Slot;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use keymesh_agent::client::{Client, Trust};
+use keymesh_client::client::{Client, Trust};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::error::TestnetError;
 use keymesh_testnet::ready_mesh::ReadyMesh;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
 
-use keymesh_agent::client::Trust;
+use keymesh_access::keys::Class;
+use keymesh_access::node_pool::{NodePool, Times};
+use keymesh_access::quorum::KeyRequest;
 use keymesh_agent::config::Config;
-use keymesh_agent::keyfile::{self, KeyKind};
-use keymesh_agent::keys::{self, Class};
-use keymesh_agent::node_pool::{NodePool, Times};
 use keymesh_agent::passphrase::Passphrase;
-use keymesh_agent::quorum::KeyRequest;
+use keymesh_client::client::Trust;
+use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::search::{self, Needle};
@@ -44,7 +44,8 @@ fn subject(config: &str, wanted: &[(KeyId, Class)]) {
     let get = |(key, class): &(KeyId, Class)| {
         let tenant = config.tenant.expect("a tenant");
         let wanted = KeyRequest { mesh, tenant, key: *key, version: None, root: None, receipt: Receipt::default() };
-        let got = keys::get(&fleet, &identity, &wanted, *class).expect("a key");
+        let got =
+            keymesh_access::Agent::new(fleet.clone(), identity.clone()).unchecked_key(&wanted, *class).expect("a key");
         let text = Passphrase::of(&got.key);
         (got, text)
     };

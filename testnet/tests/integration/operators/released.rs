@@ -1,8 +1,8 @@
-//! Every later release opens the data that the earlier ones stored, and scripts written for them keep working.
+//! Every later release opens the data that the earlier ones stored, raises it to the newest level, and runs the scripts of 0.5.0.
 //!
 //! `released/RELEASE.tar.*` is a mesh as that release left it on disk: three nodes with keyrings of both classes,
 //! rotated keys, a refreshed root, revocations, an enrolled agent, the test keys of its users, and the output of its
-//! command line. `released/RELEASE.jsonl` records the output of its commands ([`keymesh_testnet::outputs`]).
+//! command line. `released/91dab61.jsonl` records the output of 0.5.0's commands ([`keymesh_testnet::outputs`]).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,13 +15,14 @@ use keymesh_testnet::stored::StoredMesh;
 use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::tool::Tool;
 use keymesh_testnet::wait;
+use keymesh_wire::suite::LEVEL;
 use serde_json::Value;
 
 use crate::manual;
 
 const INSTANCE: &str = "aws:123456789012:i-0abc0abc0abc0abc0";
-/// The setting that makes the nodes vote on new rules a second after they are connected, and the one that prevents it.
-const NO_VOTE: (&str, &str) = ("final_after_ms = 1000", "final_after_ms = 0");
+/// The changes to `node.toml` with which nodes vote on new rules only after an upgrade.
+const NO_VOTE: &[(&str, &str)] = &[("final_after_ms = 1000\n", ""), ("[custody]\n", "[custody]\nfinal_after_ms = 0\n")];
 
 /// The tenants of the stored meshes, oldest first, each with the file that lists its keys.
 const TENANTS: [(&str, &str); 6] = [
@@ -48,7 +49,7 @@ impl Stored {
     fn start(binaries: &Binaries, release: &str) -> Self {
         let mut attempts = 0..5;
         loop {
-            let started = StoredMesh::start_with(binaries, &archive(release), &[NO_VOTE]);
+            let started = StoredMesh::start_with(binaries, &archive(release), NO_VOTE);
             let stored = Self(started.expect("the stored mesh starts"));
             let mut digests = stored.expected("expected-digests.json");
             if release == "9ccb58a" {
@@ -79,6 +80,65 @@ impl Stored {
             Ok(Err(format!("`keymesh {}`: {differs}; {}", line.join(" "), answer.stderr)))
         });
         waited.map_err(|error| error.to_string())
+    }
+
+    /// Returns `keymesh` for one of the mesh's users.
+    fn user(&self, name: &str) -> Tool {
+        let path = |name: &str| self.0.folder.join(name).display().to_string();
+        let options =
+            ["--json", "--timeout=30s", "--context", &path("context.toml"), "--as", &path(&format!("{name}.key"))];
+        Tool::new(&Binaries::build().expect("the programs").keymesh, &self.0.folder.join("commands.log")).with(options)
+    }
+
+    /// Lets ann and, if necessary, bob run an upgrade. Asserts that it reports the newest level.
+    fn raise(&self, upgrade: &[&str]) {
+        let is_raised = |admin| {
+            let answer = self.user(admin).json(upgrade).unwrap_or_else(|error| panic!("{admin}: {upgrade:?}: {error}"));
+            answer.value["level"] == LEVEL.0
+        };
+        assert!(is_raised("ann") || is_raised("bob"), "{upgrade:?}");
+    }
+
+    /// Raises the mesh and its tenants.
+    fn raise_all(&self, tenants: &[(&str, &str)]) {
+        self.0.wait_connected().expect("connected nodes");
+        self.raise(&["mesh", "upgrade"]);
+        for (tenant, _) in tenants {
+            self.raise(&["tenant", "upgrade", tenant]);
+        }
+    }
+
+    /// Asserts that the first release's keys have not changed, and that its tokens open volumes.
+    fn opens_the_first_release(&self) {
+        let keys = self.expected("expected-keys.json");
+        for key in keys["keys"].as_array().expect("keys") {
+            // The list may have another order.
+            self.until_as_before(&["key", "show", key["key"].as_str().expect("an id")], key);
+        }
+        self.opens_a_volume("data.token.json");
+        self.opens_a_volume("quorum.token.json");
+    }
+
+    /// Asserts that a later release's keys have not changed, and that its volumes open.
+    fn opens(&self, tenants: &[(&str, &str)]) {
+        for (tenant, file) in tenants {
+            self.until_as_before(&["--tenant", tenant, "key", "list"], &self.expected(file));
+        }
+        for volume in ["data.img", "adopted.img"] {
+            let path = |name: &str| self.0.folder.join(name).display().to_string();
+            let line = ["volume", "unlock", "--test", "--file", &path(volume)];
+            if volume == "adopted.img" && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL {
+                let options = ["--wait=10", "--config", &path("agent.toml"), "--identity", &path("agent.key")];
+                let (agent, log) = (Binaries::build().expect("the programs").agent, self.0.folder.join("commands.log"));
+                if Tool::new(&agent, &log).with(options).run(line).expect("the agent runs").succeeded() {
+                    continue;
+                }
+                // Without `--uses`, the approval can be for the request that has just ended.
+                self.user("lea").json(["approval", "approve", INSTANCE, "--uses=1"]).expect("approved");
+            }
+            let opened = self.0.agent.run(line).expect("the agent runs");
+            assert!(opened.succeeded(), "{volume}: {}", opened.stderr);
+        }
     }
 
     /// Creates a volume with `key` and a token from the release, and opens it.
@@ -138,7 +198,7 @@ fn difference(expected: &Value, found: &Value, place: &str) -> Option<String> {
     }
 }
 
-/// The first release asked for no confirmations, so a script that a user starts at a terminal must not stop at one.
+/// A script that a user starts at a terminal must not stop at one.
 fn a_script_at_a_terminal_is_not_asked(stored: &Stored, binaries: &Binaries) {
     let (folder, keymesh) = (stored.0.folder.display(), binaries.keymesh.display());
     let script = format!(
@@ -149,122 +209,73 @@ fn a_script_at_a_terminal_is_not_asked(stored: &Stored, binaries: &Binaries) {
     assert!(answer.succeeded(), "{}", String::from_utf8_lossy(&answer.stdout));
 }
 
-/// A command whose result was wrong in a release, with today's exit status.
-struct Corrected {
-    line: &'static str,
-    status: i32,
-    /// The mistake in the release.
-    _why: &'static str,
-}
-
-const CORRECTED: &[Corrected] = &[
-    Corrected { line: "keymesh tenant create small ", status: 2, _why: "made a second tenant of the same name" },
-    Corrected { line: "keymesh ticket issue --instance nonsense ", status: 2, _why: "no instance can enrol with it" },
-    Corrected { line: "keymesh instance revoke nonsense ", status: 2, _why: "revoked nothing" },
-    Corrected { line: "keymesh audit --instance nonsense", status: 2, _why: "a typing error read as no records" },
-    Corrected {
-        line: "keymesh node init --dir n7 --genesis mesh.genesis --name Bad ",
-        status: 1,
-        _why: "no mesh admits it",
-    },
-    Corrected { line: "keymesh keyring create lab/l3 ", status: 1, _why: "numbers are seconds, and 0 s is too short" },
-    Corrected {
-        line: "keymesh-agent key get key_42cd09f6eb9f879ec2d5bd4e73211eecb3e77557b4f1116829686f0661b0a8d8 --reveal",
-        status: 0,
-        _why: "quorum keys needed --class quorum",
-    },
-    Corrected {
-        line: "keymesh approval show i-0abc0abc0abc0abc0 ",
-        status: 0,
-        _why: "earlier decisions were not shown",
-    },
-    Corrected {
-        line: "keymesh key resume payments/volumes/new --as bob.key",
-        status: 0,
-        _why: "the second admin's equal change waited for a third one, and did not complete the first admin's",
-    },
-    Corrected { line: "keymesh key destroy payments/volumes/new --cancel --as bob.key", status: 0, _why: "the same" },
-    Corrected { line: "keymesh node remove n3", status: 2, _why: "left a tenant with too few custodians" },
-    Corrected {
-        line: "keymesh evidence trust --join-tokens",
-        status: 0,
-        _why: "proposed again what was already in effect",
-    },
-    // The second release returned 2 where the first returned 5 or 1.
-    Corrected { line: "keymesh key list --as none.key", status: 5, _why: "a file error" },
-    Corrected { line: "keymesh key list --as agent.key", status: 1, _why: "another kind of key" },
-    Corrected { line: "keymesh namespace create Lab", status: 1, _why: "an invalid name" },
-    Corrected { line: "keymesh-agent key get payments/vault/db-1 --out-fd 9", status: 5, _why: "a closed descriptor" },
-];
-
-/// From level 6 on, a file's steps share one statement. Scripts for 0.4.0 rely on its kind.
-const SINGLE_PROPOSAL_OF_A_FILE: &str = ": /steps[]/statements[]/kind=set-quota is not among";
-
-/// The commands of the second release's scripts whose results change when its stored approval ends.
-const WITH_THE_APPROVAL: [&str; 4] = [
-    "keymesh tenant show",
-    "keymesh policy explain i-0abc0abc0abc0abc0",
-    "keymesh-agent key get payments/vault/db-1 --reveal --class quorum",
-    "keymesh-agent volume unlock --file adopted.img --test",
-];
-
-/// Commands that a release did not accept may work today.
-const REFUSED_LINE: i32 = 2;
-
-/// Asserts that scripts which ran these commands with the release can run them with today's programs, after the commands in
-/// `upgrade`.
-fn scripts_still_work(binaries: &Binaries, release: &str, upgrade: &[&str]) {
-    let recording = archive(release).with_extension("").with_extension("jsonl");
-    let before = outputs::read(&recording).expect("a recording");
-    let first = upgrade.iter().map(|line| line.split(' ').map(str::to_owned).collect());
-    let lines: Vec<_> = first.chain(before.iter().map(|output| output.line.clone())).collect();
-    let today = outputs::record(binaries, &archive(release), &lines).expect("the commands run");
-    let (upgraded, today) = today.split_at(upgrade.len());
-    assert!(upgraded.iter().all(|one| one.status == Some(0)), "{upgraded:?}");
-    let has_no_approval = release == "bcc8842" && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL;
-    let broken = before.iter().zip(today).filter_map(|(before, today)| {
-        let line = before.line.join(" ");
-        let is_corrected = CORRECTED.iter().any(|one| line.starts_with(one.line) && today.status == Some(one.status));
-        let is_new = before.status == Some(REFUSED_LINE) && today.status == Some(0);
-        let is_outdated = has_no_approval && WITH_THE_APPROVAL.contains(&line.as_str());
-        if is_corrected || is_new || is_outdated {
-            None
-        } else {
-            Some(format!("{line}: {}", before.missing_in(today)?))
-        }
-    });
-    let broken: Vec<String> = broken.filter(|broken| !broken.contains(SINGLE_PROPOSAL_OF_A_FILE)).collect();
-    assert!(broken.is_empty(), "scripts for {release} break:\n{}", broken.join("\n"));
+/// Asserts that scripts which ran the recorded commands with 0.5.0 can run them with today's programs.
+fn scripts_still_work(binaries: &Binaries) {
+    let stored = archive("91dab61");
+    let before = outputs::read(&stored.with_extension("").with_extension("jsonl")).expect("a recording");
+    let lines: Vec<_> = before.iter().map(|output| output.line.clone()).collect();
+    let today = outputs::record(binaries, &stored, &lines).expect("the commands run");
+    let differences = before.iter().zip(&today);
+    let broken = differences
+        .filter_map(|(before, today)| Some(format!("{}: {}", before.line.join(" "), before.missing_in(today)?)));
+    let broken: Vec<String> = broken.collect();
+    assert!(broken.is_empty(), "scripts for 0.5.0 break:\n{}", broken.join("\n"));
 }
 
 #[test]
 fn the_first_release_is_compatible() {
     let binaries = Binaries::build().expect("the programs");
     let stored = Stored::start(&binaries, "cbd1a4e");
-    let keys = stored.expected("expected-keys.json");
-    for key in keys["keys"].as_array().expect("keys") {
-        // The list may have another order.
-        let id = key["key"].as_str().expect("an id");
-        stored.until_as_before(&["key", "show", id], key);
-    }
-    stored.opens_a_volume("data.token.json");
-    stored.opens_a_volume("quorum.token.json");
+    stored.opens_the_first_release();
     let history = stored.0.people.json(["audit", "--instance", INSTANCE]).expect("the audit logs open");
     let records = history.list("/records").expect("records");
     assert!(records.len() > 9, "nine records were stored and two keys were released now: {records:?}");
+    stored.raise_all(&TENANTS[..1]);
+    stored.opens_the_first_release();
     a_script_at_a_terminal_is_not_asked(&stored, &binaries);
-    drop(stored);
-    scripts_still_work(&binaries, "cbd1a4e", &[]);
+}
+
+/// Its root has the layout `2 of 3, faults 1`, so the first block needs all custodians that are not declared lost.
+#[test]
+fn a_tenant_of_the_first_release_rises_after_it_has_lost_a_custodian() {
+    let binaries = Binaries::build().expect("the programs");
+    let mut stored = Stored(StoredMesh::start_with(&binaries, &archive("cbd1a4e"), NO_VOTE).expect("it starts"));
+    stored.0.wait_connected().expect("connected nodes");
+    stored.0.lose_node(2);
+    stored.user("ann").json(["tenant", "displace", "n3"]).expect("displaced");
+    stored.user("ann").json(["tenant", "upgrade", "acme"]).expect("proposed");
+    let stuck = stored.user("bob").run(["tenant", "upgrade", "acme"]).expect("it runs");
+    let said = stuck.printed().value;
+    assert_eq!((stuck.status, &said["level"]), (Some(1), &2.into()), "{said}");
+    assert!(said["notes"].to_string().contains("root reshare --lost n3 --to '2 of n1 n2'"), "{said}");
+    for admin in ["ann", "bob", "ann"] {
+        let reshared =
+            stored.user(admin).run(["root", "reshare", "--lost", "n3", "--to", "2 of n1 n2"]).expect("it runs");
+        assert!(reshared.succeeded(), "{admin}: {}", reshared.failed());
+    }
+    stored.raise(&["tenant", "upgrade", "acme"]);
+    stored.opens_a_volume("quorum.token.json");
+}
+
+#[test]
+fn an_old_tenant_accepts_only_denials_until_it_rises_even_if_its_nodes_do_not_vote_alone() {
+    let binaries = Binaries::build().expect("the programs");
+    let stored = Stored(StoredMesh::start_with(&binaries, &archive("9ccb58a"), NO_VOTE).expect("it starts"));
+    stored.0.wait_connected().expect("connected nodes");
+    let create = ["key", "create", "payments/volumes/new"];
+    let refused = stored.0.people.run(create).expect("it runs");
+    assert!(refused.error().to_string().contains("keymesh tenant upgrade acme"), "{}", refused.error());
+    stored.0.people.json(["machine", "revoke", "join:gone-9", "--reason", "stolen"]).expect("revoked");
+    stored.raise(&["tenant", "upgrade", "acme"]);
+    stored.0.people.json(create).expect("created");
 }
 
 #[test]
 fn the_second_release_is_compatible() {
-    let binaries = Binaries::build().expect("the programs");
     drop(opens_completely("bcc8842", &TENANTS[..2]));
-    scripts_still_work(&binaries, "bcc8842", &[]);
 }
 
-/// Restores `$backup` on three new nodes without the admin cid, and recovers the roots of `$tenants`. The stored agents then use
+/// Restores `$backup` on three new nodes without the admin cid, and recovers and raises `$tenants`. The stored agents then use
 /// the new nodes.
 const RESTORE: &str = r#"
 export KEYMESH_CONTEXT=$PWD/context.toml
@@ -293,33 +304,23 @@ keymesh-agent --config agent.toml volume unlock --test --file data.img
 if command keymesh-agent --config agent.toml volume unlock --test --file adopted.img; then exit 1; fi
 keymesh approval approve i-0abc0abc0abc0abc0 --as lea.key
 keymesh-agent --config agent.toml volume unlock --test --file adopted.img
+for tenant in $tenants; do
+    for admin in ann bob; do
+        keymesh tenant upgrade $tenant --as $admin.key --json > $tenant.level
+        ! grep -q '"level": *6' $tenant.level || break
+    done
+    grep -q '"level": *6' $tenant.level
+done
+keymesh-agent --config agent.toml volume unlock --test --file data.img
 "#;
 
-/// Asserts that a stored mesh shows its keys and opens its volumes. Returns it without its nodes.
+/// Asserts that a stored mesh shows its keys and opens its volumes, before and after it rises. Returns it without its nodes.
 fn opens_completely(release: &str, tenants: &[(&str, &str)]) -> Stored {
     let binaries = Binaries::build().expect("the programs");
     let mut stored = Stored::start(&binaries, release);
-    for (tenant, file) in tenants {
-        stored.until_as_before(&["--tenant", tenant, "key", "list"], &stored.expected(file));
-    }
-    for volume in ["data.img", "adopted.img"] {
-        let path = |name: &str| stored.0.folder.join(name).display().to_string();
-        let line = ["volume", "unlock", "--test", "--file", &path(volume)];
-        let log = stored.0.folder.join("commands.log");
-        if volume == "adopted.img" && SystemTime::now() > UNIX_EPOCH + APPROVED_UNTIL {
-            let options = ["--wait=10", "--config", &path("agent.toml"), "--identity", &path("agent.key")];
-            if Tool::new(&binaries.agent, &log).with(options).run(line).expect("the agent runs").succeeded() {
-                continue;
-            }
-            // Without `--uses`, the approval can be for the request that has just ended.
-            let options = ["--timeout=30s", "--context", &path("context.toml"), "--as", &path("lea.key")];
-            let approver = Tool::new(&binaries.keymesh, &log).with(options);
-            let approved = approver.run(["approval", "approve", INSTANCE, "--uses=1"]).expect("the command runs");
-            assert!(approved.succeeded(), "{}", approved.stderr);
-        }
-        let opened = stored.0.agent.run(line).expect("the agent runs");
-        assert!(opened.succeeded(), "{volume}: {}", opened.stderr);
-    }
+    stored.opens(tenants);
+    stored.raise_all(tenants);
+    stored.opens(tenants);
     stored.0.lose_nodes();
     stored
 }
@@ -364,9 +365,6 @@ for machine in fourth/db-1 fourth/db-2; do
     keymesh-agent --config $machine/agent.toml --metadata 127.0.0.1:9 key get "$(cat $machine/disk.id)" --reveal | cmp - $machine/disk.value
 done"#;
     restore(&stored, "fourth.backup", "acme fourth", of_owners);
-    drop(stored);
-    let upgrade = ["keymesh tenant upgrade fourth", "keymesh tenant upgrade fourth --as bob.key"];
-    scripts_still_work(&Binaries::build().expect("the programs"), "ff7d16e", &upgrade);
 }
 
 #[test]
@@ -378,8 +376,6 @@ keymesh-metadata --authority authority --cloud azure --listen 127.0.0.1:7651 --r
     --account 00000000-1111-4222-8333-555555555555 --instance 00000000-1111-4222-8333-000000000051 &> vm-1.log &
 keymesh-agent --config fifth/vm-1/agent.toml --metadata 127.0.0.1:7651 volume unlock --test --file fifth/vm-1/disk.img"#;
     restore(&stored, &merge(&stored, "continuous"), "acme fifth", latest_disk);
-    drop(stored);
-    scripts_still_work(&Binaries::build().expect("the programs"), "45b5bd4", &[]);
 }
 
 /// This is the sixth release's mesh after an upgrade, with the new tenant `sixth`. Its root was replaced, and its holders passed a
@@ -394,59 +390,5 @@ keymesh-agent --config sixth/db-6/agent.toml volume unlock --test --file sixth/d
 keymesh-agent --config sixth/db-6/agent.toml key get "$(cat sixth/db-6/disk.id)" --reveal | cmp - sixth/db-6/disk.value"#;
     restore(&stored, &merge(&stored, "sixth/continuous"), "acme sixth", under_the_new_root);
     drop(stored);
-    scripts_still_work(&Binaries::build().expect("the programs"), "91dab61", &[]);
-}
-
-#[test]
-fn machines_that_are_added_at_once_below_level_5_keep_their_permits() {
-    let binaries = Binaries::build().expect("the programs");
-    let stored = Stored(StoredMesh::start(&binaries, &archive("a10ec0a")).expect("the stored mesh starts"));
-    let admin = stored.0.people.with(["--tenant", "other"]);
-    stored.until_as_before(&["status"], &serde_json::json!({"machines_get_keys": {"other": "yes"}}));
-    let must = |line: &str| admin.json(line.split(' ')).expect("it succeeds").value;
-    for line in ["evidence trust --join-tokens", "namespace create lab", "keyring create lab/disks --class quorum"] {
-        must(line);
-    }
-    let add = |n| format!("machine add m{n} --key lab/disks/m{n} --permit --out {}/m{n}", stored.0.folder.display());
-    let lines = [0, 1, 2, 3].map(add);
-    for (line, answer) in lines.iter().zip(super::owners::at_once(&admin, &lines)) {
-        if !answer.succeeded() {
-            must(line);
-        }
-    }
-    let refused = admin.run(["key", "assign", "lab/disks/m0", "--none"]).expect("it runs");
-    assert!(refused.error().to_string().contains("tenant upgrade"), "{}", refused.error());
-    let changes_nothing = |line: &String| must(line)["changes"]["statements"] == serde_json::json!([]);
-    let all_are_permitted = || lines.iter().all(changes_nothing);
-    assert!(all_are_permitted());
-    let status = must("status");
-    assert!(status["notes"].to_string().contains("Machines can own keys"), "{}", status["notes"]);
-    assert!(status["conditions"].to_string().contains("older-mesh-rules"), "{}", status["conditions"]);
-    must("tenant upgrade other");
-    assert_eq!(must(&add(4))["effective"], true);
-    assert!(changes_nothing(&add(5)) && all_are_permitted());
-}
-
-#[test]
-fn a_tenant_with_the_rules_of_a_release_admits_no_confidential_machines() {
-    let binaries = Binaries::build().expect("the programs");
-    let stored = StoredMesh::start(&binaries, &archive("bcc8842")).expect("the stored mesh starts");
-    let (root, policy) = (stored.folder.join("intel.der"), stored.folder.join("confidential.cedar"));
-    fs::write(&root, keymesh_clouds::tdx::Intel::default().root.der()).expect("written");
-    fs::write(&policy, "forbid (principal, action, resource) unless { context.memory_encrypted };").expect("written");
-    let (root, policy) = (root.to_string_lossy(), policy.to_string_lossy());
-    for line in [
-        &["evidence", "trust", "--cert", &root][..],
-        &["evidence", "trust", "--amd-firmware", "genoa:23:84"],
-        &["policy", "set", "payments", "--file", &policy],
-    ] {
-        // Until the nodes have agreed on their first block, the command has another reason.
-        let advised = wait::until("the advice to upgrade", TIMEOUT, || {
-            let answer = stored.people.with(["--tenant", "acme"]).run(line)?;
-            let said = format!("{} {}", answer.error(), answer.stderr);
-            assert!(!answer.succeeded(), "{line:?}: {said}");
-            Ok(if said.contains("keymesh tenant upgrade acme") { Ok(()) } else { Err(said) })
-        });
-        advised.unwrap_or_else(|error| panic!("{line:?}: {error}"));
-    }
+    scripts_still_work(&Binaries::build().expect("the programs"));
 }

@@ -18,7 +18,7 @@ const N3: usize = 2;
 #[test]
 fn nodes_report_what_needs_attention_and_their_advice_loses_nothing() {
     let mesh = ReadyMesh::small(Binaries::build().expect("the programs")).expect("a mesh");
-    make_rights_final(&mesh);
+    wait_for_final_rights(&mesh);
     a_certificate_that_ends_soon_is_reported_until_another_one_replaces_it(&mesh);
     a_warning_about_a_copied_machine_ends_when_an_admin_accepts_it(&mesh);
     a_downgrade_names_the_tenants_that_the_old_version_cannot_serve(&mesh);
@@ -53,17 +53,7 @@ fn gets_key(mesh: &ReadyMesh, nodes: &[usize], seconds: u32) -> bool {
     mesh.instance.get(&mesh.net, nodes, &mesh.leased.to_string(), "leased", seconds).expect("runs").succeeded()
 }
 
-fn make_rights_final(mesh: &ReadyMesh) {
-    for node in &mesh.net.nodes {
-        let config = node.dir.join("node.toml");
-        let text = fs::read_to_string(&config).expect("a configuration");
-        fs::write(&config, text.replace("refresh_after_ms", "final_after_ms = 1000\nrefresh_after_ms"))
-            .expect("written");
-    }
-    for node in mesh.net.all() {
-        mesh.net.stop(&[node], TIMEOUT);
-        mesh.net.start(&[node]).expect("started again");
-    }
+fn wait_for_final_rights(mesh: &ReadyMesh) {
     let wait = mesh.net.wait("final rights", TIMEOUT, || {
         let block = admin(mesh).json(["tenant", "show"])?.value["block"].as_u64().unwrap_or_default();
         Ok(if block > 0 { Ok(()) } else { Err("not final".to_owned()) })

@@ -4,7 +4,6 @@ use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::evidence::join;
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, InstanceFacts, NewRoles, Owner, Role, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 
@@ -15,7 +14,7 @@ use crate::machine::{replace, revoke};
 use crate::plan::PlannedChange;
 use crate::session::change_set::ChangeSet;
 use crate::session::env::Env;
-use crate::session::final_rights::{ensure_final_rights, needs_upgrade};
+use crate::session::level_gate::ensure_administered;
 use crate::session::partial_tenant::PartialTenant;
 use crate::text::ids::short;
 use crate::{role, ticket};
@@ -75,9 +74,7 @@ impl Needs {
         is_wanted: bool,
     ) -> Result<Self, AdminError> {
         let (tenant, instance) = (part.tenant(), machine.instance.clone());
-        if !part.shows_everything() && !tenant.has(Rule::KEYS_HAVE_OWNERS) {
-            return Err(AdminError { kind: ErrorKind::Hidden, ..needs_upgrade(tenant) });
-        }
+        ensure_administered(tenant)?;
         let others =
             || tenant.grants().iter().filter(|grant| grant.role == Role::Launcher && grant.principal != *launcher);
         let admin = tenant.admins().get(launcher).filter(|_| launcher == signer);
@@ -172,7 +169,7 @@ impl Needs {
         let launcher = self.enrolled.as_ref().filter(|_| self.is_wanted).map_or(&self.launcher, |old| &old.launched_by);
         let may = tenant.is_admin(signer) || tenant.launcher(signer).is_some_and(|role| role.name == *launcher);
         let owner = Owner { instance: self.instance.clone(), launcher: launcher.clone() };
-        (may && tenant.has(Rule::KEYS_HAVE_OWNERS)).then_some(owner)
+        may.then_some(owner)
     }
 
     /// Leaves only the machine's access to its keys for a further attempt.
@@ -196,7 +193,6 @@ impl Needs {
             bodies.push(role::statement(env, part.tenant(), signer, new)?);
         }
         if self.join_tokens {
-            ensure_final_rights(env, part.tenant())?;
             let root = EvidenceRoot { kind: EvidenceKind::JoinToken, certificate: join::TRUSTED.to_vec() };
             bodies.push(Body::TrustEvidence(root));
         }

@@ -184,7 +184,7 @@ impl<'n> Service<'n> {
     /// Returns the nodes that report that they get no leases for a tenant.
     fn without_leases(&self, tenant: TenantId) -> BTreeSet<NodeId> {
         let reports = |status: &&Status| {
-            status.conditions.iter().flatten().any(|one| one.code == NO_LEASE && one.tenants.contains(&tenant))
+            status.conditions.iter().any(|one| one.code == NO_LEASE && one.tenants.contains(&tenant))
         };
         self.statuses().filter(reports).map(|status| status.node).collect()
     }

@@ -96,7 +96,7 @@ pub fn reports(
             what: event.clone(),
             remedy: String::new(),
         }));
-        let conditions = status.conditions.iter().flatten();
+        let conditions = status.conditions.iter();
         reports.extend(conditions.flat_map(|condition| found_by((node, nodes), condition, places, read, found)));
     }
     reports.sort_by_cached_key(|report| (report.order(), report.subject.clone(), report.what.clone()));
@@ -104,12 +104,12 @@ pub fn reports(
     reports
 }
 
-/// Returns the warnings of a node that are not among its conditions. Nodes of earlier versions have only warnings.
+/// Returns the warnings of a node that are not among its conditions.
 fn events(status: &Status) -> impl Iterator<Item = &String> {
     let is_condition = |warning: &String| {
         // For scripts, a node that serves no agents also gives the bare reason.
         let is_reason = |one: &ConditionStatus| one.code == NOT_SERVING && one.what.ends_with(warning);
-        status.conditions.iter().flatten().any(|one| joined(&one.what, &one.remedy) == *warning || is_reason(one))
+        status.conditions.iter().any(|one| joined(&one.what, &one.remedy) == *warning || is_reason(one))
     };
     status.warnings.iter().filter(move |warning| !is_condition(warning))
 }
@@ -241,7 +241,7 @@ pub fn in_tenant(around: &Surroundings, nodes: &[NodeReport], tenant: TenantId) 
 }
 
 fn has_condition(status: &Status, code: &str) -> bool {
-    status.conditions.iter().flatten().any(|condition| condition.code == code)
+    status.conditions.iter().any(|condition| condition.code == code)
 }
 
 /// Compares the nodes' reports. The caller adds what follows from documents.
@@ -273,14 +273,13 @@ pub fn survey(nodes: &[NodeReport], documents: &[DocumentReport], up: &BTreeSet<
     survey
 }
 
-/// Returns the tenants about which nothing is known: the user may not read them, and their nodes are of earlier versions,
-/// which report no conditions.
+/// Returns the tenants about which nothing is known: the user may not read them, and none of their nodes answers.
 pub fn unknown_tenants<'p>(
     nodes: &[NodeReport],
     places: &'p Places,
     read: &BTreeSet<TenantId>,
 ) -> impl Iterator<Item = &'p String> {
-    let reporting = nodes.iter().filter_map(NodeReport::status).filter(|status| status.conditions.is_some());
+    let reporting = nodes.iter().filter_map(NodeReport::status);
     let known: BTreeSet<DocumentId> =
         reporting.flat_map(|status| &status.documents).map(|held| held.document).collect();
     let is_unknown = move |tenant: &TenantId| !read.contains(tenant) && !known.contains(&(*tenant).into());
@@ -325,8 +324,7 @@ pub fn releases(
 
 /// Returns true if any node reports that a tenant's policies lock out machines. Only the nodes that they asked know it.
 pub(crate) fn has_locked_out_machines(nodes: &[NodeReport], tenant: &TenantId) -> bool {
-    let mut reported =
-        nodes.iter().filter_map(NodeReport::status).flat_map(|status| status.conditions.iter().flatten());
+    let mut reported = nodes.iter().filter_map(NodeReport::status).flat_map(|status| status.conditions.iter());
     reported.any(|one| one.code == LOCKED_OUT && one.tenants.contains(tenant))
 }
 
@@ -343,15 +341,12 @@ fn seen_by(status: &Status, tenant: &TenantId, is_read: bool, leases: Option<Mil
     if status.card.is_none() {
         return Releases::Stopped;
     }
-    let Some(conditions) = &status.conditions else {
-        return if is_read { Releases::Work } else { Releases::Unknown };
-    };
     // It does not say which tenants it cannot serve.
     if !is_read && has_condition(status, NEWER_TENANTS) {
         return Releases::Unknown;
     }
     let concerns = |condition: &&ConditionStatus| condition.tenants.is_empty() || condition.tenants.contains(tenant);
-    let known = conditions.iter().filter(concerns).filter_map(|one| Condition::with_code(&one.code));
+    let known = status.conditions.iter().filter(concerns).filter_map(|one| Condition::with_code(&one.code));
     // The documents that the user has read can be newer than what the node found.
     Releases::under(known.filter(|condition| !is_read || depends_on_node(condition)), leases).max(halts(status, tenant))
 }
@@ -389,13 +384,13 @@ mod tests {
         if let NodeAnswer::Status { status, .. } = &mut node.answer {
             status.card = Some(crate::report::status::tests::card(number));
             status.warnings = vec![joined(what, condition.remedy), "an event".into()];
-            status.conditions = Some(vec![ConditionStatus {
+            status.conditions = vec![ConditionStatus {
                 code: code.into(),
                 severity: condition.severity.name().into(),
                 what: what.into(),
                 remedy: condition.remedy.into(),
                 tenants,
-            }]);
+            }];
         }
         node
     }
@@ -468,15 +463,8 @@ mod tests {
 
     #[test]
     fn nothing_is_claimed_about_tenants_that_neither_user_nor_nodes_checked() {
-        let mut old = reporting(1, "old-backup", vec![ACME]);
-        if let NodeAnswer::Status { status, .. } = &mut old.answer {
-            status.conditions = None;
-        }
-        let (nodes, read) = ([old], BTreeSet::from([ACME]));
-        assert_eq!(releases(&nodes, &places(), &BTreeSet::new(), &[])[0].1, Releases::Unknown);
-        assert_eq!(releases(&nodes, &places(), &read, &[])[0].1, Releases::Work);
-        assert_eq!(unknown_tenants(&nodes, &places(), &BTreeSet::new()).collect::<Vec<_>>(), ["acme"]);
-        assert_eq!(unknown_tenants(&nodes, &places(), &read).count(), 0);
+        assert_eq!(unknown_tenants(&[], &places(), &BTreeSet::new()).collect::<Vec<_>>(), ["acme"]);
+        assert_eq!(unknown_tenants(&[], &places(), &BTreeSet::from([ACME])).count(), 0);
     }
 
     #[test]

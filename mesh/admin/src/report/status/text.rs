@@ -73,7 +73,7 @@ impl MeshStatus {
         })
     }
 
-    /// Describes the disks that may be erased, and what matters only for programs and documents of earlier versions.
+    /// Describes the disks that may be erased, and the accepted warnings.
     fn side_notes(&self) -> impl Iterator<Item = String> {
         erasable(&self.removed_nodes).into_iter().chain(self.notes.iter().cloned()).map(|line| printable(&line))
     }
@@ -370,7 +370,7 @@ mod tests {
             let condition = Condition::with_code("old-backup").expect("a row");
             let finding =
                 Finding { condition, subject: Subject::Tenant(TenantId::from_bytes([9; 32])), details: String::new() };
-            status.conditions = Some(public(&[finding]).iter().map(ConditionStatus::from).collect());
+            status.conditions = public(&[finding]).iter().map(ConditionStatus::from).collect();
             status.warnings.push("cannot decode a message".to_owned());
         }
         let revocation = PendingRevocation {

@@ -29,6 +29,9 @@ impl<G: BaseState> ChangeSet<G> {
         let (who, mut items) = (self.signer.principal(), Vec::new());
         let equals: Vec<_> = bodies.iter().map(|body| equal_proposal::find(&document, &who, body)).collect();
         for (body, equal) in bodies.iter().zip(equals) {
+            if equal.is_none() {
+                self.check_level(body)?;
+            }
             let mut sign = |time, body: &Body| append(&mut document, &*self.signer, time, body).map(Some);
             let signed = match &equal {
                 Some(equal) if equal.is_done || equal.persons.contains(&who) => None,

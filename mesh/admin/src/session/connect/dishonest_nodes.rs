@@ -170,7 +170,7 @@ fn reply(
             let documents: Vec<_> = tenants.keys().map(held).collect();
             Reply::ok(&json!({
                 "card": null, "node": talk.node, "mesh": mesh, "level": LEVEL, "version": "", "time": 0, "uptime": 0, "peers": [],
-                "documents": documents, "leases": [], "audit_sequence": 0, "warnings": [],
+                "documents": documents, "leases": [], "audit_sequence": 0, "warnings": [], "conditions": [],
             }))
         }
         _ if is_about(mesh.into()) => page(of_mesh.to_vec()),
@@ -364,7 +364,9 @@ fn one_acknowledgement_confirms_no_change() {
         scene.show(&tenant, [&all, &NOTHING, &NOTHING, &NOTHING, last].map(Shows::clone));
         let mut env = scene.command(Some(&tenant));
         env.context.tenant = Some(tenant.document.id().into());
-        let outcome = crate::namespace::create(&env, "payments").and_then(|plan| plan.apply(&env)).expect("sent");
+        let mut changes = crate::session::change_set::ChangeSet::on_tenant(&env).expect("a node shows it");
+        changes.add(&env, &keymesh_documents::revoke("i-1")).expect("signed");
+        let outcome = changes.raced().send(&env, NodeSelection::First).expect("sent").outcome("revoked");
         (outcome.is_confirmed(), outcome.sent.accepted_by)
     };
     assert_eq!(create(&NOTHING), (false, vec!["n0".to_owned()]));

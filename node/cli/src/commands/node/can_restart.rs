@@ -4,6 +4,7 @@
 //! wait for different times, which follow from their ids. So one of them is first, and the others notice that it is
 //! missing and wait again.
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::thread;
@@ -20,9 +21,9 @@ use keymesh_advisor::conditions::list::ONLY_IN_MEMORY;
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_server::config::Config;
+use keymesh_server::node_key;
 use keymesh_wire::api::Status;
-use keymesh_wire::ids::MeshId;
-use keymesh_wire::reason::texts;
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
@@ -55,17 +56,19 @@ pub struct CanRestart {
 /// Runs the subcommand.
 pub fn run(command: &CanRestart) -> Result<Output, AdminError> {
     let config = Config::load(&command.config).map_err(failed)?;
+    let (node, _) = node_key::inspect(&config.key_file).map_err(failed)?;
     let started = Instant::now();
     let mut stable_since: Option<Instant> = None;
     let reason = loop {
-        let reason = match status(config.local_door(), config.mesh) {
-            // It may be busy.
-            Err(error @ ClientError::Timeout { .. }) => {
+        let reason = match status(config.local_door(), node) {
+            // It does not run, so a restart interrupts nothing.
+            Err(ClientError::Connect { source, .. }) if source.kind() == io::ErrorKind::ConnectionRefused => {
+                break None;
+            }
+            Err(error) => {
                 stable_since = None;
                 error.to_string()
             }
-            // It serves nothing that a restart could interrupt.
-            Err(_) => break None,
             Ok(status) => match obstacle(&status) {
                 Some(reason) => {
                     stable_since = None;
@@ -83,21 +86,14 @@ pub fn run(command: &CanRestart) -> Result<Output, AdminError> {
     Ok(Output::of(&RestartCheck { node: config.name, can_restart: reason.is_none(), reason }, Detail::Summary))
 }
 
-fn status(door: SocketAddr, mesh: MeshId) -> Result<Status, ClientError> {
-    Client::connect(door, &Trust::Mesh(mesh), TIMEOUT)?.get_json("/v1/status")
+fn status(door: SocketAddr, node: NodeId) -> Result<Status, ClientError> {
+    Client::connect(door, &Trust::Pinned(node), TIMEOUT)?.get_json("/v1/status")
 }
 
 /// Returns the reason why a node should keep running for now.
 fn obstacle(status: &Status) -> Option<String> {
-    let loses_data = match &status.conditions {
-        Some(conditions) => {
-            let found = conditions.iter().find(|found| ONLY_IN_MEMORY.contains(&found.code.as_str()));
-            found.map(|found| joined(&found.what, &found.remedy))
-        }
-        None => status.warnings.iter().find(|warning| texts::forbids_stop(warning)).cloned(),
-    };
-    if loses_data.is_some() {
-        return loses_data;
+    if let Some(found) = status.conditions.iter().find(|found| ONLY_IN_MEMORY.contains(&found.code.as_str())) {
+        return Some(joined(&found.what, &found.remedy));
     }
     let missing = status.peers.iter().filter(|peer| !peer.reachable && !peer.relayed);
     let missing: Vec<String> = missing.map(|peer| peer.name.clone()).collect();
@@ -141,8 +137,8 @@ impl Render for RestartCheck {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::api::{ConditionStatus, DO_NOT_STOP, PeerStatus};
-    use keymesh_wire::ids::NodeId;
+    use keymesh_wire::api::{ConditionStatus, PeerStatus};
+    use keymesh_wire::ids::MeshId;
     use keymesh_wire::suite::LEVEL;
     use keymesh_wire::time::WallTime;
 
@@ -176,7 +172,7 @@ mod tests {
             documents: Vec::new(),
             leases: Vec::new(),
             audit_sequence: 0,
-            conditions: None,
+            conditions: Vec::new(),
             warnings: Vec::new(),
         }
     }
@@ -189,12 +185,10 @@ mod tests {
         let missing = PeerStatus { reachable: false, ..peer(3) };
         assert!(obstacle(&status(vec![peer(1), missing])).is_some_and(|obstacle| obstacle.contains("n3")));
         let mut lost = status(vec![peer(1)]);
-        lost.warnings = vec!["its certificate expires".into(), format!("its shares were deleted; {DO_NOT_STOP}")];
-        assert_eq!(obstacle(&lost), Some(lost.warnings[1].clone()), "a node without conditions");
-        lost.conditions = Some(Vec::new());
+        lost.warnings = vec!["its shares were deleted; do not stop it".into()];
         assert_eq!(obstacle(&lost), None, "a warning can quote any words, such as the reason for a halt");
         let found = serde_json::json!({"code": "lost-store", "severity": "warning", "what": "lost", "remedy": "wait"});
-        lost.conditions = Some(vec![serde_json::from_value::<ConditionStatus>(found).expect("a condition")]);
+        lost.conditions = vec![serde_json::from_value::<ConditionStatus>(found).expect("a condition")];
         assert_eq!(obstacle(&lost).as_deref(), Some("lost; wait"));
     }
 

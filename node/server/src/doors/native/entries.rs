@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{Path, Query, RawQuery, State};
-use axum::http::{HeaderMap, Uri};
+use axum::http::Uri;
 use axum::routing::get;
 use keymesh_wire::entries::{
     CiphertextPage, CiphertextQuery, Clients, CustodyProof, InstanceEntry, InstanceQuery, KeyEntry, KeyQuery, Page,
@@ -66,14 +66,8 @@ async fn keys(
     Ok(Json(shared.node.keys(connection.caller(&shared.node).as_ref(), id(&name)?, query).await?))
 }
 
-async fn clients(
-    State(shared): Node,
-    Extension(connection): Conn,
-    Path(name): Name,
-    headers: HeaderMap,
-) -> Answer<Clients> {
-    let clients = shared.node.clients(connection.caller(&shared.node).as_ref(), id(&name)?).await?;
-    Ok(Json(clients.for_level(super::level_of(&headers))))
+async fn clients(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<Clients> {
+    Ok(Json(shared.node.clients(connection.caller(&shared.node).as_ref(), id(&name)?).await?))
 }
 
 async fn usage(State(shared): Node, Extension(connection): Conn, Path(name): Name) -> Answer<Usage> {

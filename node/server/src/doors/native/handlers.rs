@@ -270,8 +270,9 @@ pub(super) async fn blob(
 }
 
 pub(super) async fn status(State(shared): Node) -> Answer<NodeStatus> {
-    let mut status = NodeStatus::new(shared.node.status().await?, shared.node.backup_progress());
-    status.missing_ciphertexts = Some(lacking_ciphertexts(&shared.node.view()).map(|tenant| tenant.tenant).collect());
+    let (status, continuous_backups) = (shared.node.status().await?, shared.node.backup_progress());
+    let missing_ciphertexts = lacking_ciphertexts(&shared.node.view()).map(|tenant| tenant.tenant).collect();
+    let status = NodeStatus { status, continuous_backups, missing_ciphertexts };
     Ok(Json(status))
 }
 

@@ -71,8 +71,6 @@ pub struct Waiting {
 pub enum Silence {
     /// The console's node has no connection to it.
     Unconnected,
-    /// Its version does not know these queries.
-    EarlierVersion,
     /// It did not answer in time, or with something else.
     Late,
     /// It has too many queries, or cannot record this one.

@@ -67,8 +67,6 @@ impl Node {
         let (id, answer) = self.queries.expect(node);
         let query = Message::Query { id, visitor: visitor.clone(), question: question.clone() };
         self.send_console_message(node, query).map_err(|error| match error {
-            // The transport closes a channel that the peer does not know.
-            SendError::Down { .. } if self.transport.is_connected(&node) => Silence::EarlierVersion,
             SendError::Down { .. } | SendError::NotListed { .. } => Silence::Unconnected,
             SendError::Full { .. } | SendError::TooLarge { .. } => Silence::Busy,
         })?;

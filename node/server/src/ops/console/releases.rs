@@ -181,7 +181,7 @@ fn mark_incomplete(lines: &mut [Line], windows: &[(NodeId, RequestWindow)], aske
         // Near the ends of the period, the other parts may be outside of it.
         let is_inside = start.is_none_or(|start| start.plus(SAME_REQUEST) < line.first)
             && asked.until.is_none_or(|until| line.last.plus(SAME_REQUEST) < until);
-        // Nodes of earlier versions do not name a gateway's task.
+        // Old records do not name a gateway's task.
         if *is_shared && refusal.is_none() && is_inside && client.is_some() == task.is_some() {
             let parts =
                 SentParts { key: *key, version: None, task: task.as_deref(), time: line.first, senders: &line.nodes };

@@ -14,7 +14,6 @@ use keymesh_mesh::record_copies::{CopyAck, keepers};
 use keymesh_mesh::replica::Channel;
 use keymesh_mesh::view::View;
 use keymesh_wire::ids::NodeId;
-use keymesh_wire::suite::Level;
 
 use crate::clock;
 use crate::disk::record_copies::{read_note, write_note};
@@ -29,8 +28,6 @@ const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_RECORDS: usize = 2048;
 /// Interval at which the node stores which records have copies.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
-/// The lowest software level that supports copies.
-const COPIES_LEVEL: Level = Level(2);
 
 /// Sends records until the node stops.
 pub async fn run(node: Arc<Node>) {
@@ -64,7 +61,7 @@ async fn note(node: &Arc<Node>, saved: Saved) {
 
 async fn round(node: &Arc<Node>) {
     let view = node.view();
-    let able: BTreeSet<NodeId> = node.peers.up_with_level(COPIES_LEVEL).into_iter().collect();
+    let able: BTreeSet<NodeId> = node.peers.up().into_iter().collect();
     let in_reach = |owner: &Owner| -> Vec<NodeId> {
         allowed(&view, owner).into_iter().filter(|keeper| able.contains(keeper)).collect()
     };

@@ -157,7 +157,7 @@ fn members(rows: &Rows<6>, is_told: bool, now: WallTime) -> Markup {
         h2 { "Members" }
         p.intro {
             "A member is silent if this node has heard nothing of it for " (span(Sighting::SILENCE))
-            ". It may be stopped, terminated or cut off, or have an earlier agent and no open volume."
+            ". It may be stopped, terminated or cut off."
         }
         @if !is_told { (gaps(&[partly.to_owned()])) }
         (rows.table("You see no member yet.", cells))

@@ -147,7 +147,6 @@ fn describe_missing(what: &str, missing: impl Iterator<Item = (String, Silence)>
     let describe = |(why, mut names): (Silence, Vec<String>)| {
         let why = match why {
             Silence::Unconnected => "no connection",
-            Silence::EarlierVersion => "earlier version of keymesh; only the command line can ask there",
             Silence::Late => "no answer in time; reload the page",
             Silence::Busy => "too busy, or unable to record the query; reload the page",
             Silence::Refused => "your role or this node is not known there",

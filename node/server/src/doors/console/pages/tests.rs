@@ -80,7 +80,7 @@ pub(super) fn status(peers: u16) -> Status {
         leases: Vec::new(),
         audit_sequence: 4,
         warnings: vec![WRONG.into()],
-        conditions: None,
+        conditions: Vec::new(),
     }
 }
 
@@ -134,8 +134,7 @@ fn releases_are_counted_and_can_be_filtered() {
 #[test]
 fn nodes_whose_answers_are_missing_are_named_with_the_reason() {
     use Silence::*;
-    let missing =
-        [("n2", Unconnected), ("n1", Unconnected), ("n3", EarlierVersion), ("n4", Late), ("n5", Busy), ("n6", Refused)];
+    let missing = [("n2", Unconnected), ("n1", Unconnected), ("n4", Late), ("n5", Busy), ("n6", Refused)];
     let described = describe_missing("The releases of", missing.into_iter().map(|(name, why)| (name.to_owned(), why)));
     assert_snapshot!("missing-answers", described.join("\n"));
 }

@@ -29,7 +29,7 @@ pub(super) struct Item {
 /// Returns everything that needs attention, the most urgent first.
 pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
     let Overview { state, status, .. } = overview;
-    let reported = status.conditions.as_deref().unwrap_or_default();
+    let reported = &status.conditions;
     let silent = Vec::from_iter(silent_nodes(overview).into_iter().chain(removed_nodes(overview)));
     let has_silent = !silent.is_empty();
     let is_detail = |of: &Condition| of.severity == Severity::Info || has_silent && CONSEQUENCES.contains(&of.code);
@@ -72,7 +72,7 @@ fn warning(what: String, remedy: String) -> Item {
 
 fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
     let Overview { state, status, .. } = overview;
-    let reported = status.conditions.iter().flatten().filter(|condition| condition.tenants.contains(&state.tenant));
+    let reported = status.conditions.iter().filter(|condition| condition.tenants.contains(&state.tenant));
     let reported = reported.filter_map(|condition| Condition::with_code(&condition.code));
     if !overview.is_whole {
         // The visitor sees a part of the tenant, from which nothing follows about the rest.

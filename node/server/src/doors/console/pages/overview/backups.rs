@@ -11,7 +11,7 @@ use crate::doors::console::parts::{ago, message, name};
 /// Shows terms and descriptions for a list.
 pub(super) fn continuous(overview: &Overview<'_>, backups: &[BackupProgress]) -> Markup {
     let node = name(&overview.name(&overview.status.node));
-    let mut missing = overview.status.conditions.iter().flatten().filter(|one| one.code == MISSING_CIPHERTEXTS);
+    let mut missing = overview.status.conditions.iter().filter(|one| one.code == MISSING_CIPHERTEXTS);
     let has_gaps = missing.any(|one| one.tenants.contains(&overview.state.tenant));
     html! {
         dt { "Continuous backups" }

@@ -184,8 +184,7 @@ fn only_readers_of_the_whole_tenant_see_the_policy_that_locks_machines_out() {
     }
     let (severity, what, remedy) = Default::default();
     let condition = ConditionStatus { code: LOCKED_OUT.into(), severity, what, remedy, tenants: vec![state.tenant] };
-    let (status, locking_policies) =
-        (&Status { conditions: Some(vec![condition]), ..status(0) }, &BTreeSet::from([locking]));
+    let (status, locking_policies) = (&Status { conditions: vec![condition], ..status(0) }, &BTreeSet::from([locking]));
     for is_whole in [true, false] {
         let shown = seen(&state, &[1, 2, 3, 4, 5], &[], |overview| {
             let overview = Overview { is_whole, status, locking_policies, up: overview.up.clone(), ..*overview };
