@@ -54,17 +54,17 @@ pub fn contents(device: &Path) -> io::Result<Option<String>> {
 ///
 /// # Errors
 /// I/O errors of reading the device.
-pub fn contents_from(device: &Path, from: u64) -> io::Result<Option<String>> {
+pub(crate) fn contents_from(device: &Path, from: u64) -> io::Result<Option<String>> {
     remains::find(device, from)
 }
 
 /// Returns the kind of RAID that a device or file is a member of, as named by `blkid`: `linux_raid_member` and so on.
-pub fn raid_member(device: &Path) -> Option<String> {
+pub(crate) fn raid_member(device: &Path) -> Option<String> {
     format(device).filter(|kind| kind.ends_with("_raid_member"))
 }
 
 /// Returns the type of the partition table of a device or file, such as `dos`.
-pub fn partition_table(device: &Path) -> Option<String> {
+pub(crate) fn partition_table(device: &Path) -> Option<String> {
     let printed = String::from_utf8_lossy(&probe(device, 0)?.stdout).into_owned();
     printed.lines().find_map(|line| line.strip_prefix("ID_PART_TABLE_TYPE=")).map(str::to_owned)
 }

@@ -181,7 +181,7 @@ pub(crate) fn message_of(answer: &str) -> Option<Vec<u8>> {
 }
 
 /// Returns the first certificate in a file as DER, or the unchanged bytes if there is none.
-pub fn certificate_of(bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn certificate_of(bytes: Vec<u8>) -> Vec<u8> {
     certificates::read(&bytes).ok().and_then(|found| found.into_iter().next()).unwrap_or(bytes)
 }
 

@@ -50,7 +50,7 @@ pub fn load(key: &DataKey, name: &str, user: u32, limit: Millis) -> io::Result<i
 ///
 /// # Errors
 /// The same as of [`revoke`].
-pub fn prolong(serial: i32, limit: Millis) -> io::Result<()> {
+pub(crate) fn prolong(serial: i32, limit: Millis) -> io::Result<()> {
     calls::set_timeout(serial, seconds(limit))
 }
 

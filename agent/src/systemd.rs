@@ -53,7 +53,7 @@ pub fn disk_unit(volume: &str) -> String {
 }
 
 /// Returns true if a unit is active.
-pub fn is_active(unit: &str) -> bool {
+pub(crate) fn is_active(unit: &str) -> bool {
     is_running() && control(&["is-active", "--quiet", "--", unit]).is_ok()
 }
 

@@ -152,8 +152,8 @@ fn wire(c: &mut Criterion) {
 
 fn fold(c: &mut Criterion) {
     let mut fixture = Fixture::new().expect("a fixture");
-    while fixture.tenant.draft.len() < 1000 {
-        let path = vec!["notes".to_owned(), format!("n{}", fixture.tenant.draft.len() % 100)];
+    while fixture.tenant.draft.statement_count() < 1000 {
+        let path = vec!["notes".to_owned(), format!("n{}", fixture.tenant.draft.statement_count() % 100)];
         let edit = Body::Edit(vec![EditOp::Put { path, value: "a line of text".to_owned() }]);
         fixture.tenant.draft.sign(&edit, &fixture.people.ann, wall()).expect("said");
     }

@@ -34,7 +34,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Signs keys sequentially in a tenant's leased keyring.
 #[derive(Debug)]
-pub struct KeyMaker<'p> {
+pub(crate) struct KeyMaker<'p> {
     by: &'p Identity,
     mesh: MeshId,
     tenant: TenantId,
@@ -47,7 +47,7 @@ pub struct KeyMaker<'p> {
 
 /// A key that is ready to be submitted.
 #[derive(Debug)]
-pub struct PreparedKey {
+pub(crate) struct PreparedKey {
     pub key: KeyId,
     pub statement: CheckedStatement,
     /// The key's ciphertext.
@@ -56,7 +56,7 @@ pub struct PreparedKey {
 
 impl PreparedKey {
     /// Returns a request with only this key.
-    pub fn into_submit(self) -> Submit {
+    pub(crate) fn into_submit(self) -> Submit {
         Submit { statements: vec![self.statement.bytes().to_vec()], blobs: vec![self.ciphertext] }
     }
 }
@@ -80,7 +80,7 @@ impl<'p> KeyMaker<'p> {
     ///
     /// # Errors
     /// If the node does not answer.
-    pub fn follow(&mut self, mesh: &Mesh, node: usize) -> Result<(), BenchError> {
+    pub(crate) fn follow(&mut self, mesh: &Mesh, node: usize) -> Result<(), BenchError> {
         let shown = mesh.net.status(node)?.documents.into_iter().filter(|shown| shown.document == self.document);
         self.heads = shown.flat_map(|shown| shown.heads).collect();
         Ok(())
@@ -90,7 +90,7 @@ impl<'p> KeyMaker<'p> {
     ///
     /// # Errors
     /// [`BenchError::Statement`].
-    pub fn make(&mut self) -> Result<PreparedKey, BenchError> {
+    pub(crate) fn make(&mut self) -> Result<PreparedKey, BenchError> {
         let nonce = Nonce::from_bytes(random_bytes());
         let key = key_id(&self.document, &self.by.principal(), &nonce);
         let version = VersionId::from_bytes(random_bytes());
@@ -121,7 +121,7 @@ impl<'p> KeyMaker<'p> {
     ///
     /// # Errors
     /// [`BenchError`].
-    pub fn create_keys(&mut self, mesh: &Mesh, node: usize, many: usize) -> Result<Vec<KeyId>, BenchError> {
+    pub(crate) fn create_keys(&mut self, mesh: &Mesh, node: usize, many: usize) -> Result<Vec<KeyId>, BenchError> {
         let mut ids = Vec::with_capacity(many);
         let mut client = mesh.client(node)?;
         while ids.len() < many {

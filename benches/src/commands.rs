@@ -17,7 +17,7 @@ use crate::live::{ACCOUNT, INSTANCE, Mesh};
 use crate::people::{Keys, Tenant};
 
 /// Number of statements in the short history.
-pub const SHORT: usize = 1000;
+pub(crate) const SHORT: usize = 1000;
 /// Number of runs of each command for each history.
 const RUNS: usize = 7;
 

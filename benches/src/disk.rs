@@ -20,7 +20,7 @@ const ROOM: usize = 1 << 20;
 ///
 /// # Errors
 /// [`BenchError::Io`].
-pub fn fdatasync(folder: &Path, times: usize) -> Result<Samples, BenchError> {
+pub(crate) fn fdatasync(folder: &Path, times: usize) -> Result<Samples, BenchError> {
     let path = folder.join("fdatasync.probe");
     let doing = |source| BenchError::Io { doing: "probe the device with", path: path.clone(), source };
     let mut file = File::create(&path).map_err(doing)?;

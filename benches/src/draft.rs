@@ -51,14 +51,14 @@ impl DocumentDraft {
     }
 
     /// Adds a ciphertext to the next submission.
-    pub fn attach(&mut self, ciphertext: Vec<u8>) -> BlobHash {
+    pub(crate) fn attach(&mut self, ciphertext: Vec<u8>) -> BlobHash {
         let hash = BlobHash::from_bytes(Sha256::digest(&ciphertext).into());
         self.fresh.blobs.push(ciphertext);
         hash
     }
 
     /// Returns the statements and ciphertexts that were added since the last call.
-    pub fn take(&mut self) -> Submit {
+    pub(crate) fn take(&mut self) -> Submit {
         std::mem::take(&mut self.fresh)
     }
 
@@ -66,7 +66,7 @@ impl DocumentDraft {
     ///
     /// # Errors
     /// [`BenchError::Statement`].
-    pub fn catch_up(&mut self, statements: &[Vec<u8>]) -> Result<(), BenchError> {
+    pub(crate) fn catch_up(&mut self, statements: &[Vec<u8>]) -> Result<(), BenchError> {
         for bytes in statements {
             let digest = Sha256::digest(bytes).into();
             if !self.seen.contains(&digest) {
@@ -92,13 +92,8 @@ impl DocumentDraft {
     }
 
     /// The number of statements.
-    pub fn len(&self) -> usize {
+    pub fn statement_count(&self) -> usize {
         self.document.graph().len()
-    }
-
-    /// Always returns false, because a document has at least its first statement.
-    pub fn is_empty(&self) -> bool {
-        self.document.graph().is_empty()
     }
 
     /// Returns the tenant's state as of the last fold.

@@ -11,13 +11,13 @@ use crate::error::BenchError;
 
 /// Measured durations.
 #[derive(Debug, Clone, Default)]
-pub struct Samples {
+pub(crate) struct Samples {
     nanos: Vec<u64>,
 }
 
 impl Samples {
     /// Adds a sample.
-    pub fn add(&mut self, took: Duration) {
+    pub(crate) fn add(&mut self, took: Duration) {
         self.nanos.push(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
     }
 
@@ -27,17 +27,13 @@ impl Samples {
     }
 
     /// The number of samples.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.nanos.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.nanos.is_empty()
     }
 
     /// Returns the smallest sample that `percent` of all samples do not exceed (nearest rank), in nanoseconds, or 0
     /// without samples.
-    pub fn quantile(&self, percent: usize) -> u64 {
+    pub(crate) fn quantile(&self, percent: usize) -> u64 {
         let mut sorted = self.nanos.clone();
         sorted.sort_unstable();
         let rank = (sorted.len() * percent).div_ceil(100).max(1);
@@ -45,23 +41,23 @@ impl Samples {
     }
 
     /// Returns a quantile in microseconds, rounded to a tenth.
-    pub fn micros(&self, percent: usize) -> f64 {
+    pub(crate) fn micros(&self, percent: usize) -> f64 {
         (self.quantile(percent) as f64 / 100.0).round() / 10.0
     }
 
     /// Returns a quantile in milliseconds, rounded to a hundredth.
-    pub fn millis(&self, percent: usize) -> f64 {
+    pub(crate) fn millis(&self, percent: usize) -> f64 {
         (self.quantile(percent) as f64 / 10_000.0).round() / 100.0
     }
 }
 
 /// Rounds to a tenth.
-pub fn tenth(value: f64) -> f64 {
+pub(crate) fn tenth(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }
 
 /// Rounds to a hundredth.
-pub fn hundredth(value: f64) -> f64 {
+pub(crate) fn hundredth(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 
@@ -87,7 +83,7 @@ pub trait Figures: Serialize {
 }
 
 /// Formats the rows as a table with aligned columns.
-pub fn table(rows: &[Row]) -> String {
+pub(crate) fn table(rows: &[Row]) -> String {
     let head = Row::new("MEASURED", "FIGURE");
     let width = |column: fn(&Row) -> &str| {
         rows.iter().chain([&head]).map(|row| column(row).chars().count()).max().unwrap_or_default()

@@ -151,7 +151,7 @@ pub(crate) fn facts() -> InstanceFacts {
 ///
 /// # Errors
 /// [`BenchError`].
-pub fn create_root(
+pub(crate) fn create_root(
     people: &People,
     tenant: &mut Tenant,
     cards: &[NodeCard],

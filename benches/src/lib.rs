@@ -10,9 +10,9 @@
 
 pub mod backups;
 pub mod buckets;
-pub mod bulk;
+mod bulk;
 pub mod commands;
-pub mod disk;
+mod disk;
 pub mod dkg;
 pub mod draft;
 pub mod enrol;
@@ -35,7 +35,7 @@ pub mod release;
 pub mod spread;
 pub mod start;
 pub mod storm;
-pub mod switch;
+mod switch;
 pub mod tenants;
 pub mod volumes;
 pub mod wan;

@@ -95,13 +95,13 @@ impl Mesh {
     ///
     /// # Errors
     /// [`BenchError::Client`].
-    pub fn client(&self, node: usize) -> Result<Client, BenchError> {
+    pub(crate) fn client(&self, node: usize) -> Result<Client, BenchError> {
         let trust = Trust::Members(self.members.clone());
         Ok(Client::connect(self.net.nodes[node].door(), &trust, REQUEST_TIMEOUT)?)
     }
 
     /// Returns the total processor time of all nodes so far.
-    pub fn cpu_time(&self) -> Duration {
+    pub(crate) fn cpu_time(&self) -> Duration {
         node_pids(&self.net).into_iter().map(cpu_time).sum()
     }
 
@@ -117,7 +117,7 @@ impl Mesh {
     ///
     /// # Errors
     /// [`BenchError::Client`].
-    pub fn nearest(&self) -> Result<usize, BenchError> {
+    pub(crate) fn nearest(&self) -> Result<usize, BenchError> {
         let mut nearest = None;
         for node in self.net.all() {
             let took = self.client(node)?.connected_in();
@@ -132,7 +132,7 @@ impl Mesh {
     ///
     /// # Errors
     /// [`BenchError::Client`].
-    pub fn watch(&self) -> Result<Watch, BenchError> {
+    pub(crate) fn watch(&self) -> Result<Watch, BenchError> {
         let clients = self.net.all().into_iter().map(|node| self.client(node)).collect::<Result<_, _>>()?;
         Ok(Watch { clients })
     }
@@ -150,14 +150,14 @@ impl Mesh {
     /// Submits the draft's new statements, and waits until all nodes have them.
     fn submit_draft(&self, draft: &mut DocumentDraft) -> Result<(), BenchError> {
         submit(&mut self.client(0)?, &draft.take())?;
-        self.watch()?.wait(draft.id(), draft.len(), TIMEOUT)
+        self.watch()?.wait(draft.id(), draft.statement_count(), TIMEOUT)
     }
 
     /// Inserts a node's statements of a tenant into the draft.
     ///
     /// # Errors
     /// [`BenchError`].
-    pub fn catch_up(&self, tenant: &mut Tenant) -> Result<(), BenchError> {
+    pub(crate) fn catch_up(&self, tenant: &mut Tenant) -> Result<(), BenchError> {
         let mut session = self.session(0, &self.people.ann, tenant)?;
         let held: DocumentStatements = session.get_json(&format!("/v1/documents/{}", tenant.draft.id()))?;
         tenant.draft.catch_up(&held.statements)
@@ -173,7 +173,7 @@ impl Mesh {
         self.submit_draft(&mut tenant.draft)?;
         self.people.endorse(tenant, StatementId::from(root))?;
         let (endorsement, mut client, mut watch) = (tenant.draft.take(), self.client(0)?, self.watch()?);
-        let attested = tenant.draft.len() + committee.members;
+        let attested = tenant.draft.statement_count() + committee.members;
         let started = Instant::now();
         submit(&mut client, &endorsement)?;
         watch.wait(tenant.draft.id(), attested, TIMEOUT)?;
@@ -239,7 +239,7 @@ impl Mesh {
     ///
     /// # Errors
     /// [`BenchError::Client`] if it is refused.
-    pub fn enrol(&self, node: usize, tenant: &Tenant, instance: &str) -> Result<Arc<Identity>, BenchError> {
+    pub(crate) fn enrol(&self, node: usize, tenant: &Tenant, instance: &str) -> Result<Arc<Identity>, BenchError> {
         let agent = Arc::new(Identity::generate(&mut randomness()));
         let facts = InstanceSpec {
             account: ACCOUNT.to_owned(),
@@ -283,7 +283,7 @@ pub(crate) fn node_pids(net: &Testnet) -> Vec<u32> {
 
 /// Returns the processor time of all threads of a process so far, rounded to 10 ms, or zero if the kernel does not
 /// report it.
-pub fn cpu_time(pid: u32) -> Duration {
+pub(crate) fn cpu_time(pid: u32) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     // The second field is the program's name in brackets, which may contain anything. User and system time are the 14th
     // and 15th.
@@ -325,14 +325,14 @@ fn set_up(net: &mut Testnet, mesh: MeshId, genesis: &[u8]) -> Result<Vec<NodeCar
 ///
 /// # Errors
 /// [`BenchError::Client`] if they are refused.
-pub fn submit(client: &mut Client, submit: &Submit) -> Result<(), BenchError> {
+pub(crate) fn submit(client: &mut Client, submit: &Submit) -> Result<(), BenchError> {
     let _taken: Submitted = client.post_json("/v1/statements", submit)?;
     Ok(())
 }
 
 /// A connection to each node, for checking how many statements it has. Each check is one small response.
 #[derive(Debug)]
-pub struct Watch {
+pub(crate) struct Watch {
     clients: Vec<Client>,
 }
 
@@ -341,7 +341,7 @@ impl Watch {
     ///
     /// # Errors
     /// [`BenchError::Client`].
-    pub fn held(&mut self, document: DocumentId) -> Result<Vec<usize>, BenchError> {
+    pub(crate) fn held(&mut self, document: DocumentId) -> Result<Vec<usize>, BenchError> {
         let held = self.clients.iter_mut().map(|client| {
             let status: Status = client.get_json("/v1/status")?;
             let held = status.documents.iter().find(|held| held.document == document);
@@ -355,7 +355,7 @@ impl Watch {
     ///
     /// # Errors
     /// [`BenchError::Waited`], [`BenchError::Client`].
-    pub fn wait(&mut self, document: DocumentId, statements: usize, within: Duration) -> Result<(), BenchError> {
+    pub(crate) fn wait(&mut self, document: DocumentId, statements: usize, within: Duration) -> Result<(), BenchError> {
         let until = Instant::now() + within;
         for client in &mut self.clients {
             loop {

@@ -68,7 +68,7 @@ impl Committee {
     pub const FIVE: Self = Self { members: 5, threshold: 3, faults: 1 };
 
     /// Returns the committee as it is written in statements.
-    pub fn spec(&self, cards: &[NodeCard]) -> CommitteeSpec {
+    pub(crate) fn spec(&self, cards: &[NodeCard]) -> CommitteeSpec {
         let members = cards.iter().take(self.members).map(|card| card.node).collect();
         CommitteeSpec { members, threshold: self.threshold, faults: self.faults }
     }
@@ -143,7 +143,7 @@ impl People {
     ///
     /// # Errors
     /// [`BenchError::Statement`].
-    pub fn propose_root(
+    pub(crate) fn propose_root(
         &self,
         tenant: &mut Tenant,
         cards: &[NodeCard],
@@ -157,7 +157,7 @@ impl People {
     ///
     /// # Errors
     /// [`BenchError::Statement`].
-    pub fn endorse(&self, tenant: &mut Tenant, proposal: StatementId) -> Result<StatementId, BenchError> {
+    pub(crate) fn endorse(&self, tenant: &mut Tenant, proposal: StatementId) -> Result<StatementId, BenchError> {
         tenant.draft.sign(&Body::Endorse(proposal), &self.bob, wall())
     }
 
@@ -248,7 +248,7 @@ impl People {
     }
 
     /// Returns the ticket that `deploy` signs for an instance that it launches now.
-    pub fn ticket(&self, tenant: &Tenant, instance: &str, agent: &Identity) -> Ticket {
+    pub(crate) fn ticket(&self, tenant: &Tenant, instance: &str, agent: &Identity) -> Ticket {
         let issued = wall();
         Ticket {
             suite: Suite::V1,

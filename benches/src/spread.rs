@@ -40,7 +40,7 @@ pub fn measure(mesh: &Mesh, statements: usize) -> Result<SpreadFigures, BenchErr
         let said = tenant.draft.take();
         let started = Instant::now();
         submit(&mut client, &said)?;
-        watch.wait(tenant.draft.id(), tenant.draft.len(), TIMEOUT)?;
+        watch.wait(tenant.draft.id(), tenant.draft.statement_count(), TIMEOUT)?;
         samples.add(started.elapsed());
     }
     Ok(SpreadFigures { p50_ms: samples.millis(50), p99_ms: samples.millis(99), statements: samples.len() })

@@ -37,7 +37,7 @@ const ARRIVED: usize = 4096;
 const DESTINATION: std::ops::Range<usize> = 16..20;
 
 #[derive(Debug, Clone)]
-pub struct Host {
+pub(crate) struct Host {
     pub address: Ipv4Addr,
     /// The host's network namespace. Processes that are started in it run on this host.
     pub namespace: Arc<Namespace>,
@@ -45,7 +45,7 @@ pub struct Host {
 
 /// The network. Dropping it disconnects all hosts.
 #[derive(Debug)]
-pub struct Switch {
+pub(crate) struct Switch {
     pub hosts: Vec<Host>,
     end: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,

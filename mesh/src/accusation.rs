@@ -149,7 +149,7 @@ pub fn verify(accusation: &CustodianAccusation, context: AccusationContext<'_>) 
 
 /// Verdicts by statement, so that signatures and proofs are not verified again with every fold.
 #[derive(Debug, Clone, Default)]
-pub struct VerdictCache {
+pub(crate) struct VerdictCache {
     bindings: BTreeMap<StatementId, PartialBinding>,
     verdicts: BTreeMap<StatementId, ([u8; 32], Result<Fault, AccusationRejected>)>,
 }

@@ -126,7 +126,7 @@ impl<M: Copy + Ord, V: Copy + Ord> Agreement<M, V> {
     }
 
     /// Requires the votes of another committee as well.
-    pub fn with_committee(mut self, members: Vec<M>, faults: usize) -> Self {
+    pub(crate) fn with_committee(mut self, members: Vec<M>, faults: usize) -> Self {
         let others = members.iter().filter(|member| !self.members.contains(member)).copied().collect::<Vec<M>>();
         self.members.extend(others);
         self.committees.push(Committee::new(members, faults, 0, &BTreeSet::new()));
@@ -145,13 +145,13 @@ impl<M: Copy + Ord, V: Copy + Ord> Agreement<M, V> {
 
     /// Lets any remaining members decide if others are permanently lost. This is safe only if those who declare them
     /// lost are trusted to be right, and if the members have no shares that old ones of them could still use.
-    pub fn with_any_rest(mut self) -> Self {
+    pub(crate) fn with_any_rest(mut self) -> Self {
         self.committees.iter_mut().for_each(|committee| committee.any_rest = true);
         self
     }
 
     /// Lets the member at this position lead ballot 0; the others follow in order.
-    pub fn led_from(mut self, position: u32) -> Self {
+    pub(crate) fn led_from(mut self, position: u32) -> Self {
         self.first_leader = position;
         self
     }

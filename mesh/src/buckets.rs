@@ -7,15 +7,15 @@ use keymesh_wire::ids::StatementId;
 use sha2::{Digest, Sha256};
 
 /// The maximum number of buckets.
-pub const MAX_BUCKETS: usize = 4096;
+pub(crate) const MAX_BUCKETS: usize = 4096;
 /// The approximate number of statements in a bucket; larger documents have more buckets.
 const FULL: usize = 256;
 
 /// The first 16 bytes of the SHA-256 over the sorted ids of a bucket, or zeros for an empty bucket.
-pub type BucketHash = [u8; 16];
+pub(crate) type BucketHash = [u8; 16];
 
 /// Returns the number of buckets for this many statements, a power of two.
-pub fn bucket_count(statements: usize) -> usize {
+pub(crate) fn bucket_count(statements: usize) -> usize {
     (statements / FULL).next_power_of_two().min(MAX_BUCKETS)
 }
 

@@ -75,7 +75,7 @@ impl Ciphertexts {
     }
 
     /// Returns the size of a ciphertext that this node has, but at least [`SMALL_CIPHERTEXT`]. Reads nothing from disk.
-    pub fn size_of(&self, hash: &BlobHash) -> Option<usize> {
+    pub(crate) fn size_of(&self, hash: &BlobHash) -> Option<usize> {
         self.contains_key(hash).then(|| self.large.get(hash).copied().unwrap_or(SMALL_CIPHERTEXT))
     }
 

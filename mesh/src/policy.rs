@@ -35,6 +35,8 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+#[cfg(test)]
+pub(crate) use text::MAX_POLICIES;
 
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::StatementId;
@@ -43,8 +45,9 @@ use keymesh_wire::right::AccessTerms;
 
 pub use error::{PolicyError, locate};
 pub use evaluation::{Answer, CedarRequest, Permit};
-pub use request::{Action, PolicyRequest, RequestFacts, Subject, Target};
-pub use text::{MAX_POLICIES, Policy};
+pub(crate) use request::RequestFacts;
+pub use request::{Action, PolicyRequest, Subject, Target};
+pub use text::Policy;
 
 /// The policies in effect at one scope.
 #[derive(Debug, Clone, Copy)]

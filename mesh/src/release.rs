@@ -25,7 +25,6 @@ use keymesh_wire::ids::{
 };
 use keymesh_wire::label::VersionLabel;
 use keymesh_wire::reason::Reason;
-#[doc(hidden)]
 pub use keymesh_wire::reason::texts::RENEWAL_REFUSED;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
 use keymesh_wire::sealing::SealError;
@@ -38,16 +37,17 @@ use crate::policy::{self, Action, RequestFacts, facts};
 use crate::state::tenant::{ByRoot, Claim, Key, Keyring, Opening, TenantState, launcher_scope};
 use crate::view::{BoundAgent, KeyTarget, Lease, TenantView, View, class_name, releasable};
 
-pub use counting::{CountedApprovals, opening_id};
-pub use quote::{QuoteStatus, ShownQuote, ValidQuote};
+pub use counting::CountedApprovals;
+pub(crate) use counting::opening_id;
+pub use quote::{QuoteStatus, ShownQuote};
 pub use recorded::Recorded;
 pub use refused::{Denied, RefusalReason};
 
 /// The reason why a lessee does not release a key of a quorum keyring to an authorised agent.
-pub const IS_QUORUM: &str = "the keyring is a quorum keyring; send a quorum request";
+pub(crate) const IS_QUORUM: &str = "the keyring is a quorum keyring; send a quorum request";
 
 /// The reason why custodians do not open a key of a leased keyring for an authorised agent.
-pub const IS_LEASED: &str = "the keyring is leased; send the request to a lessee";
+pub(crate) const IS_LEASED: &str = "the keyring is leased; send the request to a lessee";
 
 /// An agent's request for a key. The session has proved that the agent holds its private key.
 #[derive(Debug, Clone)]
@@ -88,7 +88,7 @@ pub struct RequestHistory {
 impl ReleaseRequest {
     /// Returns the id of the opening that approvals are counted for. It stays the same when an agent repeats its
     /// request.
-    pub fn opening_id(&self) -> BlobHash {
+    pub(crate) fn opening_id(&self) -> BlobHash {
         let repeated = self.remembered.link.or(self.remembered.attempt);
         repeated.unwrap_or_else(|| opening_id(self.request, None))
     }

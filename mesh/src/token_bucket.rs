@@ -50,7 +50,7 @@ impl TokenBucket {
     }
 
     /// Returns the time in which the bucket gains `tokens`.
-    pub fn time_for(&self, tokens: u64) -> Millis {
+    pub(crate) fn time_for(&self, tokens: u64) -> Millis {
         Millis(thousandths(tokens).div_ceil(self.per_second.max(1)))
     }
 

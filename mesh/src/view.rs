@@ -32,7 +32,8 @@ use crate::state::halts::Halt;
 use crate::state::tenant::{Claim, RootCommittee, TenantState};
 
 pub use agents::{Agents, BoundAgent};
-pub use envelopes::{EnvelopeOpener, GenerationSecret, SetSecrets};
+pub(crate) use envelopes::EnvelopeOpener;
+pub use envelopes::{GenerationSecret, SetSecrets};
 use prepared::Prepared;
 use targets::Targets;
 pub use targets::{KeyTarget, class_name, with_request};
@@ -46,7 +47,7 @@ pub struct HeldShare {
 }
 
 /// A custodian's shares of the roots of one tenant, by root and committee.
-pub type HeldShares = BTreeMap<(RootId, u8), Vec<Arc<HeldShare>>>;
+pub(crate) type HeldShares = BTreeMap<(RootId, u8), Vec<Arc<HeldShare>>>;
 
 /// One epoch of a committee's part of a root.
 #[derive(Debug, Clone)]
@@ -70,7 +71,7 @@ pub fn newest_sufficient(sharings: &[Vec<Sharing>], have: impl Fn(u8, u32) -> us
 }
 
 /// The generation that a lease opens, and its tenant.
-pub type LeaseTarget = (TenantId, GenerationRef);
+pub(crate) type LeaseTarget = (TenantId, GenerationRef);
 
 /// A lease of this node: the secret key of one keyring generation, for a limited time.
 #[derive(Debug)]
@@ -221,7 +222,7 @@ impl TenantView {
     }
 
     /// Returns the parsed public key of a sharing whose shares may be in use, if it has these bytes.
-    pub fn public_of(&self, of: EpochRef, bytes: &[u8]) -> Option<&RootPublic<Ristretto>> {
+    pub(crate) fn public_of(&self, of: EpochRef, bytes: &[u8]) -> Option<&RootPublic<Ristretto>> {
         let sharings = self.sharings.get(&of.root)?.get(usize::from(of.committee))?;
         let sharing = sharings.iter().find(|sharing| sharing.epoch == of.epoch)?;
         (sharing.public.to_bytes() == bytes).then_some(&sharing.public)
@@ -235,7 +236,6 @@ impl TenantView {
     }
 
     /// Returns the ciphertexts that this node lacks: of live keys and keyrings, and of keys whose destruction can be cancelled.
-    #[doc(hidden)]
     pub fn missing_ciphertexts(&self) -> impl Iterator<Item = BlobHash> {
         // One dishonest node can name copies of headers that do not exist, so these do not count.
         let of_keys = self.blobs.lacking.iter().copied().filter(|hash| self.tenant().is_of_live_key(hash));

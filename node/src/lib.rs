@@ -5,7 +5,4 @@
 //! `.ci/` build and sign them.
 
 pub use keymesh_cli as cli;
-pub use keymesh_server::{
-    clock, config, custodian, disk, doors, entries, expiry, hardening, keyfile, node, node_key, ocsf, ops, runtime,
-    sockets, transport,
-};
+pub use keymesh_server::{clock, config, custodian, disk, doors, keyfile, node, runtime, transport};

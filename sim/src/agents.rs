@@ -67,7 +67,7 @@ impl Instance {
     }
 
     /// Returns the identity document after the instance was stopped and started again ten minutes later.
-    pub fn restarted(self) -> &'static [u8] {
+    pub(crate) fn restarted(self) -> &'static [u8] {
         match self {
             Self::A1 => include_bytes!("../vectors/a1-restarted.pkcs7"),
             Self::A2 => include_bytes!("../vectors/a2-restarted.pkcs7"),
@@ -80,7 +80,7 @@ impl Instance {
     ///
     /// # Panics
     /// Panics if the vector contains no zone.
-    pub fn forged(self) -> Vec<u8> {
+    pub(crate) fn forged(self) -> Vec<u8> {
         let lines: Vec<u8> = self.document().iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
         let mut bytes = BASE64.decode(&lines).expect("vectors are base64");
         let zone = b"\"eu-west-1";
@@ -117,7 +117,7 @@ pub fn genuine() -> impl Iterator<Item = BlobHash> {
 }
 
 /// Returns the certificate that a tenant pins to accept the vectors.
-pub fn evidence_root() -> EvidenceRoot {
+pub(crate) fn evidence_root() -> EvidenceRoot {
     EvidenceRoot { kind: EvidenceKind::AwsInstanceIdentity, certificate: CERTIFICATE.to_vec() }
 }
 
@@ -194,7 +194,7 @@ impl<I> Agent<I> {
     }
 
     /// Like [`Agent::quorum_request`], for a volume with this receipt in its header.
-    pub fn asks_with(
+    pub(crate) fn asks_with(
         &self,
         tenant: TenantId,
         key: KeyId,
@@ -206,7 +206,7 @@ impl<I> Agent<I> {
     }
 
     /// Like [`Agent::asks_with`], for a certain version instead of the newest one.
-    pub fn asks_for(
+    pub(crate) fn asks_for(
         &self,
         tenant: TenantId,
         (key, version): (KeyId, Option<VersionId>),
@@ -290,7 +290,7 @@ impl World {
 
     /// Enrols an agent through a node with a ticket. If the ticket names a one-time key, that key vouches for the
     /// agent's key.
-    pub fn enrol_with(
+    pub(crate) fn enrol_with(
         &mut self,
         node: usize,
         tenant: TenantId,
@@ -302,7 +302,7 @@ impl World {
     }
 
     /// Like [`World::enrol_with`], with any identity document.
-    pub fn enrol_showing(
+    pub(crate) fn enrol_showing(
         &mut self,
         node: usize,
         tenant: TenantId,

@@ -200,7 +200,7 @@ impl Attack {
     pub const IN_BLOCKS: [Self; 4] = [Self::OmitsFromBlocks, Self::FreezesTime, Self::VotesAhead, Self::EmptyBlocks];
 
     /// Attacks on new epochs.
-    pub const IN_EPOCHS: [Self; 8] = [
+    pub(crate) const IN_EPOCHS: [Self; 8] = [
         Self::FalseDeals,
         Self::FalseComplaints,
         Self::TwoFacedInEpochs,
@@ -212,7 +212,7 @@ impl Attack {
     ];
 
     /// Attacks on repairs.
-    pub const IN_REPAIRS: [Self; 5] =
+    pub(crate) const IN_REPAIRS: [Self; 5] =
         [Self::FalseRepairCommitments, Self::FalseDeltas, Self::FalseSigmas, Self::SilentInRepair, Self::FalseBlame];
 
     /// Draws attacks: one to four of any kind, and usually one more on new epochs and on blocks. A node that publishes
@@ -320,10 +320,6 @@ impl ByzantineNode {
             led: BTreeSet::new(),
             hoard: BTreeMap::new(),
         }
-    }
-
-    pub(crate) fn attacks(&self) -> &BTreeSet<Attack> {
-        &self.attacks
     }
 
     pub(crate) fn add(&mut self, attacks: Vec<Attack>) {

@@ -35,7 +35,7 @@ pub enum Form {
 
 /// A secret that was found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub(crate) struct Found {
     /// The description of the secret.
     pub what: String,
     pub form: Form,
@@ -62,7 +62,7 @@ struct Needle {
 /// each needle are indexed. Searching eight bytes therefore costs one read and one filter lookup, however many secrets
 /// are planted, and planting a secret only adds its own words.
 #[derive(Default)]
-pub struct Canaries {
+pub(crate) struct Canaries {
     names: Vec<String>,
     known: BTreeSet<Vec<u8>>,
     needles: Vec<Needle>,
@@ -133,7 +133,7 @@ impl Canaries {
     ///
     /// # Panics
     /// Panics if the secret is so short that it could occur by chance.
-    pub fn plant(&mut self, what: impl Into<String>, secret: &[u8]) {
+    pub(crate) fn plant(&mut self, what: impl Into<String>, secret: &[u8]) {
         assert!(secret.len() >= SHORTEST, "a secret of {} bytes could occur by chance", secret.len());
         if !self.known.insert(secret.to_vec()) {
             return;
@@ -153,18 +153,8 @@ impl Canaries {
     }
 
     /// Returns true if a secret is planted.
-    pub fn knows(&self, secret: &[u8]) -> bool {
+    pub(crate) fn knows(&self, secret: &[u8]) -> bool {
         self.known.contains(secret)
-    }
-
-    /// Returns the number of planted secrets.
-    pub fn len(&self) -> usize {
-        self.names.len()
-    }
-
-    /// Returns true if no secret is planted.
-    pub fn is_empty(&self) -> bool {
-        self.names.is_empty()
     }
 
     /// Returns the first planted secret in some bytes.
@@ -280,6 +270,6 @@ mod tests {
                 assert_eq!(what, Some((format!("secret {earlier}"), Form::Raw)));
             }
         }
-        assert_eq!(canaries.len(), 40);
+        assert_eq!(canaries.names.len(), 40);
     }
 }

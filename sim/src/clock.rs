@@ -38,7 +38,7 @@ impl Clocks {
 
     /// Returns the first virtual millisecond, from `at` on, at which the boot clock shows `boot` if its rate does not
     /// change. A stopped clock is assumed to resume at once.
-    pub fn when(&self, boot: BootTime, at: u64) -> u64 {
+    pub(crate) fn when(&self, boot: BootTime, at: u64) -> u64 {
         let from = if self.stands { at } else { self.since };
         let left = u128::from(boot.0.saturating_sub(self.boot));
         let span = (left * 1_000_000).div_ceil((1_000_000 + self.ppm) as u128);
@@ -53,20 +53,20 @@ impl Clocks {
     }
 
     /// Changes the wall clock by `by` milliseconds.
-    pub fn jump(&mut self, at: u64, by: i64) {
+    pub(crate) fn jump(&mut self, at: u64, by: i64) {
         self.advance_to(at);
         self.wall = self.wall.saturating_add_signed(by);
     }
 
     /// Sets the drift of both clocks in parts per million; negative values are slow.
-    pub fn drift(&mut self, at: u64, ppm: i64) {
+    pub(crate) fn drift(&mut self, at: u64, ppm: i64) {
         debug_assert!(ppm.abs() < 500_000);
         self.advance_to(at);
         self.ppm = ppm;
     }
 
     /// Stops the boot clock or lets it continue.
-    pub fn set_stopped(&mut self, at: u64, still: bool) {
+    pub(crate) fn set_stopped(&mut self, at: u64, still: bool) {
         self.advance_to(at);
         self.stands = still;
     }

@@ -72,7 +72,7 @@ pub struct IssuerState {
 }
 
 /// Returns the issuer for a tenant to trust: with these keys, or else with their address.
-pub fn issuer(endorsed: Option<&BTreeSet<u32>>) -> Issuer {
+pub(crate) fn issuer(endorsed: Option<&BTreeSet<u32>>) -> Issuer {
     let keys = endorsed.map_or(IssuerKeys::Published(address()), |keys| IssuerKeys::Endorsed(public_keys(keys)));
     Issuer { name: ISSUER.into(), iss: ISS.into(), keys }
 }
@@ -97,7 +97,7 @@ impl World {
     }
 
     /// Signs a token, and tells the checks what it contains.
-    pub fn issue(&mut self, token: &Token) -> Vec<Piece> {
+    pub(crate) fn issue(&mut self, token: &Token) -> Vec<Piece> {
         let pieces = vec![Piece::new(EvidenceKind::GcpIdentityToken, [signed(token).into_bytes()])];
         let evidence = BlobHash::of(&codec::encode(&Evidence::Pieces(pieces.clone())));
         self.observe(Observation::Issued { evidence, token });
@@ -105,7 +105,7 @@ impl World {
     }
 
     /// Lets a node fetch the issuer's keys, if it can reach them.
-    pub fn fetch_keys(&mut self, node: usize) {
+    pub(crate) fn fetch_keys(&mut self, node: usize) {
         let keys = self.issuer.published.clone();
         if keys.is_empty() || self.issuer.blocked.contains(&node) || self.nodes[node].is_paused() {
             return;

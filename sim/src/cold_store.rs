@@ -15,7 +15,7 @@ type Rows = BTreeMap<DocumentId, BTreeMap<Vec<u8>, Vec<u8>>>;
 
 /// See the [module](self). `clone` copies the data, as for a copy of a whole disk.
 #[derive(Debug, Default)]
-pub struct MemoryColdStore {
+pub(crate) struct MemoryColdStore {
     blobs: Arc<Mutex<Blobs>>,
     statements: Arc<Mutex<Statements>>,
     links: Arc<Mutex<Links>>,
@@ -50,7 +50,7 @@ impl MemoryColdStore {
     }
 
     /// Locks and returns the blocks and restores that documents followed, by the one before.
-    pub fn links(&self) -> MutexGuard<'_, Links> {
+    pub(crate) fn links(&self) -> MutexGuard<'_, Links> {
         lock(&self.links)
     }
 
@@ -60,7 +60,7 @@ impl MemoryColdStore {
     }
 
     /// Returns handles on the same data for a core, which archives as soon as `batch_size` statements are final.
-    pub fn for_core(&self, batch_size: usize) -> (Arc<dyn ColdStore>, Arc<dyn Archive>) {
+    pub(crate) fn for_core(&self, batch_size: usize) -> (Arc<dyn ColdStore>, Arc<dyn Archive>) {
         let Self { blobs, statements, links, rows, .. } = self;
         let (blobs, statements, links, rows) = (blobs.clone(), statements.clone(), links.clone(), rows.clone());
         let shared = Arc::new(Self { blobs, statements, links, rows, batch_size });

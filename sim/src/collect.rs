@@ -133,7 +133,7 @@ impl World {
     }
 
     /// Lets a gateway use a key for one of its clients through a node. The gateway excludes the custodians `without`.
-    pub fn use_for_client(&mut self, node: usize, question: &ClientRequest, without: &[NodeId]) -> Handle {
+    pub(crate) fn use_for_client(&mut self, node: usize, question: &ClientRequest, without: &[NodeId]) -> Handle {
         let key = self.key_to_forward(node, question.signed.tenant, &question.recipient);
         self.request_partials(node, CustodyRequest::Gateway(question.signed.clone(), key, None), without)
     }

@@ -108,7 +108,7 @@ impl Coverage {
             | Observation::Shared { .. }
             | Observation::Asked { .. }
             | Observation::Recorded { .. }
-            | Observation::Network { .. }
+            | Observation::Network
             | Observation::Clock { .. }
             | Observation::Disk { .. }
             | Observation::Decided { .. }

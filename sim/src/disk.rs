@@ -235,7 +235,7 @@ impl Disk {
     }
 
     /// Simulates a power failure during the write of a record, which leaves a part of it.
-    pub fn tear_record(&mut self) {
+    pub(crate) fn tear_record(&mut self) {
         self.torn = true;
     }
 
@@ -245,12 +245,12 @@ impl Disk {
     }
 
     /// Sets the minimum and maximum duration of writes, in milliseconds.
-    pub fn set_pace(&mut self, pace: (u64, u64)) {
+    pub(crate) fn set_pace(&mut self, pace: (u64, u64)) {
         self.pace = pace;
     }
 
     /// Fills the disk or frees space.
-    pub fn set_full(&mut self, full: bool) {
+    pub(crate) fn set_full(&mut self, full: bool) {
         self.full = full;
     }
 
@@ -279,7 +279,7 @@ impl Disk {
     }
 
     /// Returns the fault that an operator must fix before a node can start from this disk.
-    pub fn fault(&self) -> Option<DiskFault> {
+    pub(crate) fn fault(&self) -> Option<DiskFault> {
         if !self.rot.statements.is_empty() {
             Some(DiskFault::Store)
         } else if self.rot.audit {
@@ -298,12 +298,12 @@ impl Disk {
     }
 
     /// Returns true if the archive has rows of a document.
-    pub fn has_archive_of(&self, document: &DocumentId) -> bool {
+    pub(crate) fn has_archive_of(&self, document: &DocumentId) -> bool {
         self.blobs.rows().contains_key(document)
     }
 
     /// Deletes the archive, as a node does with a damaged one.
-    pub fn delete_archive(&mut self) {
+    pub(crate) fn delete_archive(&mut self) {
         self.blobs.rows().clear();
     }
 
@@ -392,7 +392,7 @@ impl Disk {
     /// next to the store, ciphertexts, shares and the audit log. The rest comes back from peers.
     ///
     /// The copy is a separate file, so damage to the store does not affect it.
-    pub fn new_store(&mut self, mesh: DocumentId) {
+    pub(crate) fn new_store(&mut self, mesh: DocumentId) {
         for (id, whole) in std::mem::take(&mut self.rot.statements) {
             if let Some((_, bytes)) = self.statements.get_mut(&id) {
                 *bytes = whole;
@@ -403,12 +403,12 @@ impl Disk {
     }
 
     /// Removes everything that belongs to a single node: shares, ciphertexts, and the audit log.
-    pub fn forget_own(&mut self) {
+    pub(crate) fn forget_own(&mut self) {
         *self = Self { statements: std::mem::take(&mut self.statements), ..Self::default() };
     }
 
     /// Moves the audit log away. Peers notice that the new one is shorter.
-    pub fn new_audit(&mut self) {
+    pub(crate) fn new_audit(&mut self) {
         self.audit.clear();
         self.torn = false;
         self.rot.audit = false;
@@ -426,7 +426,7 @@ impl Disk {
     }
 
     /// Returns the first block of the mesh, if an operator authenticated it.
-    pub fn first_block(&self) -> Option<StatementId> {
+    pub(crate) fn first_block(&self) -> Option<StatementId> {
         self.first_block
     }
 
@@ -451,7 +451,7 @@ impl Disk {
     }
 
     /// Returns the slots that contain an undamaged share.
-    pub fn whole_slots(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn whole_slots(&self) -> impl Iterator<Item = &str> {
         self.slots().filter(|slot| self.has_share(slot))
     }
 

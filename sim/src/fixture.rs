@@ -135,7 +135,7 @@ impl Fixture {
     ///
     /// # Panics
     /// Panics if that takes longer than a minute.
-    pub fn raise(&mut self) {
+    pub(crate) fn raise(&mut self) {
         self.admins_submit(0, &Body::AdoptLevel(LEVEL));
         let tenant = self.tenant;
         let is_raised = |world: &World| {

@@ -18,7 +18,7 @@ use crate::node::EPOCH;
 
 /// A gateway's request for one of its clients, with the one-time key that opens the answers.
 #[derive(Debug)]
-pub struct ClientRequest {
+pub(crate) struct ClientRequest {
     pub signed: Verified<GatewayRequest>,
     pub(crate) recipient: OneTimeKeys,
 }

@@ -8,7 +8,6 @@ use keymesh_wire::body::{Body, EpochMessage};
 
 /// The runs in which a kind has to occur.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Frequency {
     /// A dozen short runs contain it.
     Common,
@@ -20,7 +19,6 @@ pub enum Frequency {
 
 /// A kind of statement or input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Kind {
     pub name: &'static str,
     /// The part of the workload that causes it.

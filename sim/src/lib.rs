@@ -21,7 +21,7 @@
 
 pub mod agents;
 pub mod byzantine;
-pub mod canary;
+mod canary;
 pub mod checks;
 pub mod clients;
 pub mod clock;
@@ -39,15 +39,15 @@ pub mod gateways;
 pub mod holders;
 pub mod kinds;
 pub mod masks;
-pub mod model;
+mod model;
 pub mod monitor;
 pub mod mutants;
 pub mod network;
 pub mod network_conditions;
 pub mod node;
-pub mod observation;
+mod observation;
 mod openings;
-pub mod panics;
+mod panics;
 pub mod people;
 pub mod plot;
 pub mod record;

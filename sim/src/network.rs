@@ -32,7 +32,7 @@ pub struct Location {
 
 /// A frame that will arrive at its destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Arrival {
+pub(crate) struct Arrival {
     /// Delay until it arrives, in milliseconds.
     pub delay: u64,
     pub channel: Channel,
@@ -130,12 +130,12 @@ impl Network {
     }
 
     /// Cuts one direction between two nodes; the other still works.
-    pub fn cut_way(&mut self, from: usize, to: usize) {
+    pub(crate) fn cut_way(&mut self, from: usize, to: usize) {
         self.blocked.insert((from, to));
     }
 
     /// Lets a node exchange frames only with the given others.
-    pub fn leave_only(&mut self, node: usize, others: &[usize]) {
+    pub(crate) fn leave_only(&mut self, node: usize, others: &[usize]) {
         for other in (0..self.side.len()).filter(|other| *other != node && !others.contains(other)) {
             self.cut_way(node, other);
             self.cut_way(other, node);
@@ -144,7 +144,7 @@ impl Network {
 
     /// Takes down the network of all nodes at matching locations, which then reach no others, not even each other.
     /// Returns these nodes.
-    pub fn lose(&mut self, lost: impl Fn(&Location) -> bool) -> Vec<usize> {
+    pub(crate) fn lose(&mut self, lost: impl Fn(&Location) -> bool) -> Vec<usize> {
         let gone: Vec<usize> = (0..self.locations.len()).filter(|node| lost(&self.locations[*node])).collect();
         self.dark.extend(&gone);
         gone
@@ -165,17 +165,17 @@ impl Network {
     }
 
     /// Sets the current time, on which flapping links depend.
-    pub fn advance(&mut self, at: u64) {
+    pub(crate) fn advance(&mut self, at: u64) {
         self.at = at;
     }
 
     /// Returns the time at which the next flapping link changes.
-    pub fn next_turn(&self) -> Option<u64> {
+    pub(crate) fn next_turn(&self) -> Option<u64> {
         self.flaps.iter().map(|(began, flap)| flap.next_turn(self.at - began) + began).min()
     }
 
     /// Returns true if frames from one node reach the other.
-    pub fn reaches(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn reaches(&self, from: usize, to: usize) -> bool {
         let flaps = |(began, flap): &(u64, Flap)| {
             ((flap.a, flap.b) == (from, to) || (flap.b, flap.a) == (from, to)) && !flap.is_up(self.at - began)
         };
@@ -187,12 +187,12 @@ impl Network {
     }
 
     /// Returns the time in milliseconds that a frame to another node and its answer take without jitter.
-    pub fn round_trip(&self, from: usize, to: usize) -> u64 {
+    pub(crate) fn round_trip(&self, from: usize, to: usize) -> u64 {
         u64::from(self.latency[from][to]) + u64::from(self.latency[to][from])
     }
 
     /// Returns true if all nodes reach each other and no link flaps.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         let apart = self.side.iter().any(|side| *side != self.side[0]);
         !apart && self.blocked.is_empty() && self.dark.is_empty() && self.flaps.is_empty()
     }
@@ -218,7 +218,7 @@ impl Network {
 
     /// Sends a frame at millisecond `at`. Returns what arrives at `to`: the frame, possibly duplicated, or nothing if
     /// it is lost, and perhaps an old frame.
-    pub fn carry(
+    pub(crate) fn carry(
         &mut self,
         at: u64,
         from: usize,

@@ -69,11 +69,11 @@ impl NetworkConditions {
     pub const ROUGH: Self =
         Self { latency: Latency::even(2, 60), jitter: 20, loss: 50, duplicates: 30, stragglers: 30, ..Self::CALM };
     /// Maximum additional delay of a straggler.
-    pub const STRAGGLE: u64 = 400;
+    pub(crate) const STRAGGLE: u64 = 400;
     /// Maximum delay of a replayed frame after the frame that triggered it.
-    pub const REPLAY_SPAN: u64 = 30_000;
+    pub(crate) const REPLAY_SPAN: u64 = 30_000;
     /// Bytes that may wait for a link with limited bandwidth; further frames are lost.
-    pub const QUEUE: u64 = 1 << 20;
+    pub(crate) const QUEUE: u64 = 1 << 20;
 
     /// Draws random conditions. Each fault is absent in about half of all draws, so that every combination occurs.
     pub fn draw(rng: &mut impl Rng) -> Self {

@@ -183,7 +183,7 @@ impl Node {
     }
 
     /// Returns true if its machine is paused.
-    pub fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.held.is_some()
     }
 

@@ -9,9 +9,7 @@ use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::GenerationRef;
 use keymesh_wire::fleet::VersionRequest;
 use keymesh_wire::gateway::GatewayRequest;
-use keymesh_wire::ids::{
-    BlobHash, DocumentId, KeyId, KeyringId, NodeId, PrincipalId, RequestId, StatementId, TenantId, VersionId,
-};
+use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, NodeId, PrincipalId, RequestId, StatementId, TenantId, VersionId};
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::time::{BootTime, Now, WallTime};
 
@@ -20,7 +18,7 @@ use crate::world::{Denied, Handle};
 
 /// The point in the processing of a batch at which a node stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Boundary {
+pub(crate) enum Boundary {
     /// Not during a write.
     Idle,
     /// Before any part of the batch was on disk.
@@ -41,7 +39,7 @@ pub enum Boundary {
 
 /// An event as an outside observer sees it.
 #[derive(Debug)]
-pub enum Observation<'a> {
+pub(crate) enum Observation<'a> {
     /// A statement was written to a node's disk.
     Stored {
         node: usize,
@@ -52,7 +50,7 @@ pub enum Observation<'a> {
     /// A root share was written to a node's disk.
     Shared { node: usize, slot: &'a str },
     /// A node acknowledged statements to a client.
-    Acknowledged { node: usize, document: DocumentId, statements: &'a [StatementId] },
+    Acknowledged { node: usize, statements: &'a [StatementId] },
     /// A node started with these statements on its disk.
     Started { node: usize, statements: &'a BTreeSet<StatementId> },
     /// A node stopped.
@@ -69,7 +67,7 @@ pub enum Observation<'a> {
         twin: usize,
     },
     /// The network changed.
-    Network { what: &'a str },
+    Network,
     /// A node's machine was paused or resumed, or its clock changed.
     Clock { node: usize, what: &'a str },
     /// An agent requested a key of a leased keyring from a node.

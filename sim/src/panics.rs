@@ -42,7 +42,7 @@ impl Drop for Inside {
 
 /// Runs `run`. A panic becomes an error that starts with `panic: ` and contains the message and location. It is not
 /// printed.
-pub fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
+pub(crate) fn catch<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(|| {
         let before = take_hook();
         set_hook(Box::new(move |info| {

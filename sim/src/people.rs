@@ -84,7 +84,7 @@ impl World {
     }
 
     /// Signs `body` with each of the `signers`, who do not know of each other.
-    pub fn sign_apart(
+    pub(crate) fn sign_apart(
         &self,
         node: usize,
         document: DocumentId,
@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Like [`World::sign_together`], with the time on the signers' clocks.
-    pub fn together_at(
+    pub(crate) fn together_at(
         &self,
         node: usize,
         document: DocumentId,
@@ -136,7 +136,7 @@ impl World {
     ///
     /// # Panics
     /// Panics like [`World::submit_signed`].
-    pub fn submit_signed_with(
+    pub(crate) fn submit_signed_with(
         &mut self,
         node: usize,
         document: DocumentId,

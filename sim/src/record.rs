@@ -196,7 +196,7 @@ impl Recorder {
             | Observation::AcceptedMember { .. }
             | Observation::AcceptedVersion { .. }
             | Observation::Spread { .. }
-            | Observation::Network { .. }
+            | Observation::Network
             | Observation::Shared { .. }
             | Observation::Decided { .. } => return,
         };

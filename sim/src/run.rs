@@ -39,7 +39,7 @@ impl Report {
 
 /// Options of a run that do not change its events.
 #[derive(Debug, Clone, Default)]
-pub struct Options {
+pub(crate) struct Options {
     /// Ends the run at the first violation.
     pub stop_at_first: bool,
     /// Receives an entry for everything that happens.
@@ -90,7 +90,7 @@ fn through(scenario: Scenario, options: Options) -> Report {
 }
 
 /// Runs a scenario. Returns an error if it ended early: the panic, or the first violation if `options` request that.
-pub fn run_with(scenario: &Scenario, options: Options) -> Result<Report, String> {
+pub(crate) fn run_with(scenario: &Scenario, options: Options) -> Result<Report, String> {
     panics::catch(|| through(scenario.clone(), options))
 }
 
@@ -112,7 +112,7 @@ pub fn recorded(scenario: &Scenario, stop_at_first: bool) -> Recorded {
 }
 
 /// Returns the first violation or panic of a scenario. The run ends there.
-pub fn first_violation(scenario: &Scenario) -> Option<String> {
+pub(crate) fn first_violation(scenario: &Scenario) -> Option<String> {
     match run_with(scenario, Options { stop_at_first: true, listener: None }) {
         Ok(report) => report.violations.into_iter().next(),
         Err(what) => Some(what),

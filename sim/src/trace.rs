@@ -26,7 +26,7 @@ pub struct Trace {
 
 impl Trace {
     /// Adds an event at virtual millisecond `at` with everything that identifies it.
-    pub fn event(&mut self, at: u64, kind: &str, node: usize, parts: &[&[u8]]) {
+    pub(crate) fn event(&mut self, at: u64, kind: &str, node: usize, parts: &[&[u8]]) {
         self.events += 1;
         self.hash.update(at.to_be_bytes());
         self.hash.update((kind.len() as u64).to_be_bytes());

@@ -98,7 +98,7 @@ impl EpochTimeline {
     }
 
     /// Returns the transcripts that have a certificate: `quorum` second votes in one ballot.
-    pub fn certified(&self, quorum: usize) -> BTreeSet<&str> {
+    pub(crate) fn certified(&self, quorum: usize) -> BTreeSet<&str> {
         let voters = |votes: &[(u64, NodeId)]| votes.iter().map(|(_, voter)| voter).collect::<BTreeSet<_>>().len();
         let enough = self.commits.iter().filter(|(_, votes)| voters(votes) >= quorum);
         enough.map(|((_, transcript), _)| transcript.as_str()).collect()

@@ -100,7 +100,7 @@ impl Account {
     }
 
     /// Like [`Account::start`], with the metadata service on this address.
-    pub fn start_at(
+    pub(crate) fn start_at(
         &self,
         net: &Testnet,
         number: u32,

@@ -90,7 +90,7 @@ impl GatewayMachine {
     }
 
     /// The socket for kube-apiserver.
-    pub fn kms_socket(&self) -> PathBuf {
+    pub(crate) fn kms_socket(&self) -> PathBuf {
         self.instance.dir.join("kms.sock")
     }
 
@@ -113,7 +113,7 @@ impl GatewayMachine {
     ///
     /// # Errors
     /// [`TestnetError::Waited`].
-    pub fn wait_health(&self, net: &Testnet, status: u16) -> Result<(), TestnetError> {
+    pub(crate) fn wait_health(&self, net: &Testnet, status: u16) -> Result<(), TestnetError> {
         let what = format!("status {status} from {}", self.name);
         net.wait(&what, TIMEOUT, || Ok(has_health(self.addresses.monitoring, status))).map(drop)
     }

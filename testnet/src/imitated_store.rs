@@ -25,7 +25,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio_rustls::TlsAcceptor;
 
 /// The address at which an emulated machine reaches the store.
-pub const IN_GUEST: &str = "10.0.2.100";
+pub(crate) const IN_GUEST: &str = "10.0.2.100";
 /// The content of a file with credentials.
 pub const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=test\nAWS_SECRET_ACCESS_KEY=test\n";
 /// The id of the access key that may only write.

@@ -25,15 +25,15 @@ pub const ACCOUNT: &str = "123456789012";
 pub const IMAGE: &str = "ami-0abcdef1234567890";
 
 /// The Google Cloud project of all instances.
-pub const PROJECT: &str = "keymesh-test";
+pub(crate) const PROJECT: &str = "keymesh-test";
 /// The Azure subscription of all instances.
 pub const SUBSCRIPTION: &str = "8d10da13-8125-4ba9-a717-bf7490507b3d";
 
 /// The file in an instance's directory that Google's metadata service returns as the attribute `keymesh-ticket`.
-pub const TICKET_ATTRIBUTE: &str = "keymesh-ticket";
+pub(crate) const TICKET_ATTRIBUTE: &str = "keymesh-ticket";
 
 /// The file in an instance's directory with what Azure's metadata service returns about its processor.
-pub const CHIP_FILE: &str = "chip";
+pub(crate) const CHIP_FILE: &str = "chip";
 
 /// The agent's exit status if no node answered in time.
 pub(crate) const NO_ANSWER: i32 = 4;
@@ -152,7 +152,7 @@ impl Instance {
 
     /// Like [`Instance::launch`], in another cloud than AWS. Needs the [`Authority`](crate::metadata::Authority) in the
     /// network's directory.
-    pub fn launch_in(cloud: Option<Cloud>, net: &Testnet, launch: Launch<'_>) -> Result<Self, TestnetError> {
+    pub(crate) fn launch_in(cloud: Option<Cloud>, net: &Testnet, launch: Launch<'_>) -> Result<Self, TestnetError> {
         let dir = net.dir.join("instances").join(launch.name);
         fs::create_dir(&dir).map_err(TestnetError::io("make", &dir))?;
         let (identity, ticket, config) = (dir.join("agent.key"), dir.join("launch.ticket"), dir.join("agent.toml"));
@@ -247,7 +247,7 @@ impl Instance {
     ///
     /// # Errors
     /// [`TestnetError::Io`].
-    pub fn install(&mut self, program: &str, script: &str) -> Result<(), TestnetError> {
+    pub(crate) fn install(&mut self, program: &str, script: &str) -> Result<(), TestnetError> {
         let folder = self.dir.join("bin");
         fs::create_dir_all(&folder).map_err(TestnetError::io("make", &folder))?;
         let path = folder.join(program);

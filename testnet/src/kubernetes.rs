@@ -17,7 +17,7 @@ use crate::tool::Tool;
 use crate::topology::local_addresses;
 
 /// The `iss` of every cluster that kubeadm creates, which is also its own audience.
-pub const ISS: &str = "https://kubernetes.default.svc.cluster.local";
+pub(crate) const ISS: &str = "https://kubernetes.default.svc.cluster.local";
 const KEYS: &str = "/openid/v1/jwks";
 const PACKAGES: [&str; 3] = ["kubernetes-server=1.34.3", "etcd=3.4.16", "vault=2.0.1"];
 const START_TIMEOUT: Duration = Duration::from_secs(180);
@@ -35,7 +35,7 @@ pub fn programs(net: &Testnet) -> Result<PathBuf, TestnetError> {
 
 /// An API server with its own etcd and signing key. Dropping it ends both.
 #[derive(Debug)]
-pub struct Cluster {
+pub(crate) struct Cluster {
     /// The file with the authority of its certificate.
     pub authority: PathBuf,
     server: TlsServer,
@@ -103,7 +103,7 @@ impl Cluster {
     }
 
     /// Lets unauthenticated clients read its keys, and returns their address.
-    pub fn publish_keys(&self) -> Result<String, TestnetError> {
+    pub(crate) fn publish_keys(&self) -> Result<String, TestnetError> {
         let binding = json!({
             "metadata": { "name": "public-keys" },
             "roleRef": { "kind": "ClusterRole", "name": "system:service-account-issuer-discovery" },

@@ -67,7 +67,7 @@ impl Load {
     }
 
     /// Returns the number of keys that each client has received so far.
-    pub fn given(&self) -> Vec<usize> {
+    pub(crate) fn given(&self) -> Vec<usize> {
         let given = |asker: &Asker| lock(&asker.answers).iter().filter(|asked| asked.failed.is_none()).count();
         self.askers.iter().map(given).collect()
     }
@@ -76,7 +76,7 @@ impl Load {
     ///
     /// # Errors
     /// [`TestnetError::Waited`] with the numbers.
-    pub fn wait_for_more(&self, net: &Testnet, before: &[usize]) -> Result<Duration, TestnetError> {
+    pub(crate) fn wait_for_more(&self, net: &Testnet, before: &[usize]) -> Result<Duration, TestnetError> {
         net.wait("more released keys", TIMEOUT, || {
             let given = self.given();
             let has_more = given.iter().zip(before).all(|(now, then)| now > then);
@@ -90,13 +90,13 @@ impl Load {
     }
 
     /// Returns the number of answers that each client has received to requests after this time.
-    pub fn answers_since(&self, time: Duration) -> Vec<usize> {
+    pub(crate) fn answers_since(&self, time: Duration) -> Vec<usize> {
         let answers = |asker: &Asker| lock(&asker.answers).iter().filter(|asked| asked.at >= time).count();
         self.askers.iter().map(answers).collect()
     }
 
     /// Returns the errors so far, with the client's name.
-    pub fn failures(&self) -> Vec<String> {
+    pub(crate) fn failures(&self) -> Vec<String> {
         let of = |asker: &Asker| {
             let failed: Vec<String> = lock(&asker.answers)
                 .iter()
@@ -108,7 +108,7 @@ impl Load {
     }
 
     /// Returns an error with all messages if a request has failed so far.
-    pub fn expect_no_failures(&self) -> Result<(), TestnetError> {
+    pub(crate) fn expect_no_failures(&self) -> Result<(), TestnetError> {
         let failures = self.failures();
         promised!(failures.is_empty(), "requests for keys failed:\n{}", failures.join("\n"));
         Ok(())
@@ -132,7 +132,7 @@ impl Load {
     ///
     /// # Errors
     /// [`TestnetError::Unexpected`] with all messages if a request failed, or if a thread panicked.
-    pub fn expect_all_released(
+    pub(crate) fn expect_all_released(
         self,
         seen: &mut Observed,
     ) -> Result<Vec<(&'static str, Vec<KeyRequestResult>)>, TestnetError> {

@@ -37,7 +37,7 @@ END
 
 /// The networks. Processes that are started in one of them belong to it.
 #[derive(Debug)]
-pub struct Networks {
+pub(crate) struct Networks {
     pub cloud: Namespace,
     pub sites: Vec<Namespace>,
     shell: Tool,
@@ -77,7 +77,7 @@ impl Networks {
     ///
     /// # Errors
     /// [`TestnetError::Command`].
-    pub fn block_udp(&self) -> Result<(), TestnetError> {
+    pub(crate) fn block_udp(&self) -> Result<(), TestnetError> {
         self.sites.iter().try_for_each(|site| self.run(site, NO_UDP).map(drop))
     }
 
@@ -85,7 +85,7 @@ impl Networks {
     ///
     /// # Errors
     /// [`TestnetError::Command`]; [`TestnetError::Unexpected`] if a counter cannot be read.
-    pub fn blocked(&self) -> Result<u64, TestnetError> {
+    pub(crate) fn blocked(&self) -> Result<u64, TestnetError> {
         let count = |site| {
             let shown = self.run(site, "nft list chain inet firewall inbound")?;
             let packets =

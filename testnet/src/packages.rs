@@ -11,7 +11,7 @@ use crate::error::TestnetError;
 
 /// Returns the directory in which packages are unpacked for a user other than root. `.ci/runner` names it, and adds its
 /// programs to the search path.
-pub fn user_tools() -> Option<PathBuf> {
+pub(crate) fn user_tools() -> Option<PathBuf> {
     env::var_os("KEYMESH_TOOLS").map(PathBuf::from)
 }
 

@@ -125,7 +125,7 @@ impl Process {
     }
 
     /// Sends `SIGKILL` and does not wait.
-    pub fn begin_kill(&mut self) {
+    pub(crate) fn begin_kill(&mut self) {
         self.signal(Signal::SIGKILL);
     }
 

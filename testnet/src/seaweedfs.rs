@@ -18,7 +18,7 @@ const BUCKET: &str = "backups";
 
 /// A running object store with one bucket.
 #[derive(Debug)]
-pub struct SeaweedFs {
+pub(crate) struct SeaweedFs {
     pub process: Process,
     address: SocketAddr,
     dir: PathBuf,
@@ -71,7 +71,7 @@ impl SeaweedFs {
     ///
     /// # Errors
     /// While the program is starting.
-    pub fn create_bucket(&self) -> Result<(), String> {
+    pub(crate) fn create_bucket(&self) -> Result<(), String> {
         TcpStream::connect(self.address).map_err(|error| error.to_string())?;
         let mut curl = Command::new("curl");
         curl.args([

@@ -71,7 +71,7 @@ impl Testnet {
     }
 
     /// Like [`Testnet::create_tenant`], and declares that the hardware of the nodes `own` belongs to the tenant.
-    pub fn create_tenant_with_own(
+    pub(crate) fn create_tenant_with_own(
         &self,
         name: &'static str,
         admins: &[&'static str],
@@ -120,7 +120,7 @@ impl Testnet {
 
     /// Endorses a proposed root as the other admins and waits until it is live. Returns the same as
     /// [`Testnet::create_root`].
-    pub fn agree_on_root(&self, tenant: &Tenant, proposed: &Json) -> Result<(String, Duration), TestnetError> {
+    pub(crate) fn agree_on_root(&self, tenant: &Tenant, proposed: &Json) -> Result<(String, Duration), TestnetError> {
         let root = proposed.text("/root")?;
         self.endorse_all(proposed, &tenant.admins[1..])?;
         let wait = format!("--wait={}s", TIMEOUT.as_secs());
@@ -142,7 +142,7 @@ impl Testnet {
     /// Creates what a release needs in addition to a root and keys: the trusted certificate that signs instance
     /// identities, the launcher `deploy`, the namespace `payments`, and a policy that releases keys to instances that
     /// `deploy` launched.
-    pub fn set_up_releases(&self, tenant: &Tenant) -> Result<(), TestnetError> {
+    pub(crate) fn set_up_releases(&self, tenant: &Tenant) -> Result<(), TestnetError> {
         make_signer(&self.dir)?;
         let certificate = self.dir.join(CERTIFICATE_FILE);
         self.run_endorsed(tenant, &["evidence", "trust", "--cert", &certificate.to_string_lossy()])?;
@@ -157,7 +157,7 @@ impl Testnet {
     }
 
     /// Waits until the tenant has a block with at least this number.
-    pub fn wait_block(&self, tenant: &Tenant, number: u64) -> Result<Duration, TestnetError> {
+    pub(crate) fn wait_block(&self, tenant: &Tenant, number: u64) -> Result<Duration, TestnetError> {
         self.wait("final rights", TIMEOUT, || {
             let is = self.run_as_admin(tenant, &["tenant", "show"])?.value["block"].as_u64().unwrap_or_default();
             Ok(if is >= number { Ok(()) } else { Err(format!("block {is}")) })

@@ -9,9 +9,9 @@ use crate::tool::Tool;
 /// The program that creates tokens, with its Debian package.
 pub const PROGRAM: (&str, &str) = ("softhsm2-util", "softhsm2");
 /// The variable that names the configuration of the tokens to use.
-pub const VARIABLE: &str = "SOFTHSM2_CONF";
+pub(crate) const VARIABLE: &str = "SOFTHSM2_CONF";
 /// The PIN of every token.
-pub const PIN: &str = "123456";
+pub(crate) const PIN: &str = "123456";
 /// Paths of the PKCS#11 module in Debian's package.
 const MODULES: [&str; 2] = ["/usr/lib/softhsm/libsofthsm2.so", "/usr/lib/x86_64-linux-gnu/softhsm/libsofthsm2.so"];
 
@@ -34,7 +34,7 @@ pub fn configure(folder: &Path) -> Result<String, TestnetError> {
 }
 
 /// Creates a token called `hsm`.
-pub fn create_token(configuration: &str, transcript: &Path) -> Result<(), TestnetError> {
+pub(crate) fn create_token(configuration: &str, transcript: &Path) -> Result<(), TestnetError> {
     let tool = Tool::new(Path::new(PROGRAM.0), transcript).setting(VARIABLE, configuration);
     let answer = tool.run(["--init-token", "--free", "--label", "hsm", "--pin", PIN, "--so-pin", "654321"])?;
     if answer.succeeded() { Ok(()) } else { Err(answer.failed()) }
@@ -42,6 +42,6 @@ pub fn create_token(configuration: &str, transcript: &Path) -> Result<(), Testne
 
 /// Returns a shell command for [`Testnet::start_by`](crate::testnet::Testnet::start_by) that starts a node with these
 /// tokens.
-pub fn with_tokens(configuration: &str) -> String {
+pub(crate) fn with_tokens(configuration: &str) -> String {
     format!(r#"export {VARIABLE}='{configuration}'; exec "$@""#)
 }

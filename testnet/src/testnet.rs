@@ -162,7 +162,7 @@ impl Testnet {
     }
 
     /// Uses other programs for the next commands and starts. Running nodes are not restarted.
-    pub fn use_programs(&mut self, binaries: Binaries) {
+    pub(crate) fn use_programs(&mut self, binaries: Binaries) {
         self.binaries = binaries;
         self.use_variables(self.variables.clone());
     }
@@ -175,7 +175,7 @@ impl Testnet {
     }
 
     /// The additional environment variables of commands and nodes.
-    pub fn variables(&self) -> &[(&'static str, String)] {
+    pub(crate) fn variables(&self) -> &[(&'static str, String)] {
         &self.variables
     }
 
@@ -187,7 +187,7 @@ impl Testnet {
     }
 
     /// Keeps `companion` alive as long as the mesh, and adds `instructions` to [`Testnet::instructions`].
-    pub fn keep_running(&mut self, companion: impl Debug + Send + Sync + 'static, instructions: String) {
+    pub(crate) fn keep_running(&mut self, companion: impl Debug + Send + Sync + 'static, instructions: String) {
         self.companions.push((Box::new(companion), instructions));
     }
 
@@ -316,7 +316,7 @@ impl Testnet {
     ///
     /// # Errors
     /// [`TestnetError::Command`] if the backup cannot be restored.
-    pub fn restore_instead_of(
+    pub(crate) fn restore_instead_of(
         &mut self,
         index: usize,
         place: Place,
@@ -399,7 +399,7 @@ impl Testnet {
     }
 
     /// Returns a node's name by its id.
-    pub fn name_of(&self, id: &NodeId) -> String {
+    pub(crate) fn name_of(&self, id: &NodeId) -> String {
         let node = self.nodes.iter().find(|node| node.id.as_ref() == Some(id));
         node.map_or_else(|| id.to_string(), |node| node.place.name.to_owned())
     }
@@ -503,7 +503,7 @@ impl Testnet {
     ///
     /// # Errors
     /// [`TestnetError::Client`].
-    pub fn cut_among(&self, running: &[usize], groups: &[&[usize]]) -> Result<(), TestnetError> {
+    pub(crate) fn cut_among(&self, running: &[usize], groups: &[&[usize]]) -> Result<(), TestnetError> {
         for (index, node) in self.nodes.iter().enumerate().filter(|(index, _)| running.contains(index)) {
             let mine = groups.iter().find(|group| group.contains(&index)).copied().unwrap_or_default();
             let away = self.nodes.iter().enumerate().filter(|(other, _)| *other != index && !mine.contains(other));
@@ -550,7 +550,7 @@ impl Testnet {
     ///
     /// # Errors
     /// [`TestnetError::Waited`] with the first difference.
-    pub fn wait_equal_where_held(&self, nodes: &[usize], within: Duration) -> Result<Duration, TestnetError> {
+    pub(crate) fn wait_equal_where_held(&self, nodes: &[usize], within: Duration) -> Result<Duration, TestnetError> {
         self.wait("equal digests", within, || Ok(difference_where_held(&self.documents(nodes)?)))
     }
 
@@ -560,7 +560,7 @@ impl Testnet {
     }
 
     /// Returns every document's digest on each of these nodes, as JSON.
-    pub fn digests(&self, nodes: &[usize]) -> Result<Value, ClientError> {
+    pub(crate) fn digests(&self, nodes: &[usize]) -> Result<Value, ClientError> {
         let of = |documents: Vec<DocumentStatus>| -> Value {
             let digest =
                 |held: DocumentStatus| (held.name, json!({ "digest": held.digest, "statements": held.statements }));

@@ -31,7 +31,7 @@ const BINDING: &[u8] = b"a thief's own";
 
 /// Stolen nodes: for each, the core restored from its disk with its own key.
 #[derive(Debug)]
-pub struct StolenNodes {
+pub(crate) struct StolenNodes {
     cores: Vec<Replica>,
 }
 
@@ -46,7 +46,7 @@ pub enum Target {
 
 /// The result of an attempt.
 #[derive(Debug)]
-pub struct Attempt {
+pub(crate) struct Attempt {
     /// For each committee: the number of stolen shares, and the threshold.
     pub shares: Vec<(usize, usize)>,
     /// The content of the capsule, or the reason why it does not open.

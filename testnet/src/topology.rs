@@ -50,7 +50,7 @@ pub const FOUR_CLOUDS: [Place; 7] = [
 ];
 
 /// Five nodes at a provider and three at its customer, each in a separate zone.
-pub const PROVIDER_AND_CUSTOMER: [Place; 8] = [
+pub(crate) const PROVIDER_AND_CUSTOMER: [Place; 8] = [
     Place { name: "p1", zone: "provider/zone-a" },
     Place { name: "p2", zone: "provider/zone-b" },
     Place { name: "p3", zone: "provider/zone-c" },

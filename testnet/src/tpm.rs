@@ -20,7 +20,8 @@ pub struct Tpm {
 
 impl Tpm {
     /// Programs that the emulator and the agent need, each with its Debian package.
-    pub const NEEDS: &'static [(&'static str, &'static str)] = &[("swtpm", "swtpm"), ("tpm2_quote", "tpm2-tools")];
+    pub(crate) const NEEDS: &'static [(&'static str, &'static str)] =
+        &[("swtpm", "swtpm"), ("tpm2_quote", "tpm2-tools")];
 
     /// Starts a new TPM, and installs the emulator if it is missing.
     pub fn start(net: &Testnet, name: &str) -> Result<Self, TestnetError> {
@@ -55,7 +56,11 @@ impl Tpm {
 
     /// Creates an attestation key where Azure's paravisor has it, and stores what `report` returns for its modulus. Uses
     /// `dir` for files.
-    pub fn act_as_paravisor(&self, dir: &Path, report: impl FnOnce(&[u8]) -> Vec<u8>) -> Result<(), TestnetError> {
+    pub(crate) fn act_as_paravisor(
+        &self,
+        dir: &Path,
+        report: impl FnOnce(&[u8]) -> Vec<u8>,
+    ) -> Result<(), TestnetError> {
         let [key, public, stored] = ["ak.context", "ak.pub", "report"].map(|name| dir.join(name).display().to_string());
         let attributes = "fixedtpm|fixedparent|sensitivedataorigin|userwithauth|restricted|sign";
         self.run("tpm2_createprimary", &["-Q", "-G", "rsa2048:rsassa-sha256:null", "-a", attributes, "-c", &key])?;
@@ -93,7 +98,7 @@ impl Tpm {
     }
 
     /// Returns the same tool, on a machine with this TPM.
-    pub fn plugged_into(&self, tool: &Tool) -> Tool {
+    pub(crate) fn plugged_into(&self, tool: &Tool) -> Tool {
         tool.setting("TPM2TOOLS_TCTI", &self.address)
     }
 

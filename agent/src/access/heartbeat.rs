@@ -25,7 +25,7 @@ const FIRST_RETRY_DELAY: Millis = Millis::seconds(5);
 
 /// Access to one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyAccess {
+pub(crate) struct KeyAccess {
     /// When it was last confirmed, or when the key was first seen in use.
     pub confirmed: BootTime,
     /// The policies' terms, once nodes have sent them.
@@ -63,7 +63,7 @@ impl KeyAccess {
     }
 
     /// Returns the action for the end of access.
-    pub fn action(&self) -> WhenRevoked {
+    pub(crate) fn action(&self) -> WhenRevoked {
         self.demand.unwrap_or_default().when_revoked
     }
 
@@ -85,7 +85,7 @@ impl KeyAccess {
 
 /// Access to the keys of one tenant.
 #[derive(Debug, Clone)]
-pub struct AccessTracker {
+pub(crate) struct AccessTracker {
     rights: BTreeMap<KeyId, KeyAccess>,
     next: BootTime,
     failures: u32,
@@ -133,7 +133,7 @@ impl AccessTracker {
 
     /// Records the findings of a renewal. `wait` is the shortest delay that a node asked for. It never postpones the
     /// next renewal beyond the usual interval.
-    pub fn conclude(
+    pub(crate) fn conclude(
         &mut self,
         now: BootTime,
         findings: impl IntoIterator<Item = (KeyId, Finding)>,

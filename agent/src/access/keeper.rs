@@ -50,7 +50,7 @@ pub trait Mesh {
 
 /// Enforces this machine's access to keys.
 #[derive(Debug)]
-pub struct AccessEnforcer<M, N> {
+pub(crate) struct AccessEnforcer<M, N> {
     machine: M,
     mesh: N,
     rights: BTreeMap<(MeshId, TenantId), AccessTracker>,

@@ -15,7 +15,7 @@
 //! Root on the machine can stop the service, alter its state or copy the key, so nothing here can be enforced against
 //! root.
 
-pub mod heartbeat;
+pub(crate) mod heartbeat;
 pub mod keeper;
 pub mod loaded;
 pub mod machine;

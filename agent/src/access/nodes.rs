@@ -61,7 +61,7 @@ pub struct KnownNode {
 
 impl Nodes {
     /// Creates an empty list of nodes that are identified by this rule.
-    pub fn with_trust(trust: Trust) -> Self {
+    pub(crate) fn with_trust(trust: Trust) -> Self {
         Self {
             trust,
             members: None,

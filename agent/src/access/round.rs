@@ -16,7 +16,7 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::right::{AccessStatus, AccessTerms};
 
 /// Maximum number of nodes queried in one round.
-pub const MAX_ASKED: usize = 6;
+pub(crate) const MAX_ASKED: usize = 6;
 
 /// A node, as known before it is queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,7 +86,7 @@ impl Round {
     }
 
     /// Records the reply of a peer.
-    pub fn record_reply(&mut self, peer: usize, reply: Reply) {
+    pub(crate) fn record_reply(&mut self, peer: usize, reply: Reply) {
         // An answer of another length does not match the query.
         let reply = match reply {
             Reply::Rights(_, rights) if rights.len() != self.known.len() => Reply::Silent,
@@ -101,7 +101,7 @@ impl Round {
     }
 
     /// Returns true if nodes disagreed about a key.
-    pub fn is_disputed(&self) -> bool {
+    pub(crate) fn is_disputed(&self) -> bool {
         let disputed = |key: usize| {
             let holds = |(_, right): (&Voter, AccessStatus)| matches!(right, AccessStatus::Holds(_));
             self.votes(key).any(holds) && !self.votes(key).all(holds)

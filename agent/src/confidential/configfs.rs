@@ -13,7 +13,7 @@ use keymesh_wire::limits;
 use super::QuoteError;
 
 /// The directory in which the kernel offers reports.
-pub const REPORTS: &str = "/sys/kernel/config/tsm/report";
+pub(crate) const REPORTS: &str = "/sys/kernel/config/tsm/report";
 
 /// The agent's directory in it.
 const REPORT: &str = "keymesh";

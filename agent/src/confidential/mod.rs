@@ -26,7 +26,7 @@ use serde::Deserialize;
 use sha2::{Digest as _, Sha384};
 
 use crate::metadata::MetadataError;
-pub use configfs::REPORTS;
+pub(crate) use configfs::REPORTS;
 
 /// The file through which Linux 6.16 and later extend the register `rtmr3` of Intel TDX.
 pub const RTMR3: &str = "/sys/class/misc/tdx_guest/measurements/rtmr3:sha384";

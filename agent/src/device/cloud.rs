@@ -19,7 +19,6 @@ const OF_NAMESPACE: usize = 384;
 
 /// A disk that a cloud has attached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CloudDisk {
     pub device: PathBuf,
     /// Its names, as in `aws:sdf`.

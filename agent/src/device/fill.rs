@@ -23,7 +23,6 @@ const MAX_REPEATS: u16 = 24;
 
 /// The kind of bytes in a part of a device. Each is more likely to be in use than the previous one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Fill {
     Zeros,
     Random,

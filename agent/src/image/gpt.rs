@@ -110,7 +110,7 @@ impl Table {
     }
 
     /// Returns the partitions, by number.
-    pub fn partitions(&self) -> Vec<Partition> {
+    pub(crate) fn partitions(&self) -> Vec<Partition> {
         let used = (1..).zip(&self.entries).filter(|(_, entry)| entry.is_used());
         used.map(|(number, entry)| Partition {
             number,

@@ -63,7 +63,7 @@ impl<'f> Program<'f> {
     }
 
     /// Returns the content of a section as it is in memory.
-    pub fn section(&self, name: &str) -> Option<Cow<'f, [u8]>> {
+    pub(crate) fn section(&self, name: &str) -> Option<Cow<'f, [u8]>> {
         let section = self.sections.iter().find(|section| section.name == name.as_bytes())?;
         let stored = &self.file[section.stored.clone()];
         Some(match stored.get(..section.length) {

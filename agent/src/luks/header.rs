@@ -90,12 +90,12 @@ impl Header {
     }
 
     /// Returns the lowest free key slot number.
-    pub fn free_slot(&self) -> Option<u8> {
+    pub(crate) fn free_slot(&self) -> Option<u8> {
         (0..MAX_NUMBERS).find(|number| !self.slots.contains_key(number))
     }
 
     /// Returns the lowest free token number.
-    pub fn free_token(&self) -> Option<u8> {
+    pub(crate) fn free_token(&self) -> Option<u8> {
         (0..MAX_NUMBERS).find(|number| !self.tokens.contains_key(number))
     }
 
@@ -105,14 +105,14 @@ impl Header {
     }
 
     /// Returns the tokens of one type, with their numbers.
-    pub fn tokens_of(&self, kind: &str) -> impl Iterator<Item = (u8, &Value)> {
+    pub(crate) fn tokens_of(&self, kind: &str) -> impl Iterator<Item = (u8, &Value)> {
         let is = move |token: &Value| token.get("type").is_some_and(|found| found == kind);
         self.tokens.iter().filter(move |(_, token)| is(token)).map(|(number, token)| (*number, token))
     }
 }
 
 /// Returns the existing key slots that a token names. `cryptsetup` deletes removed slots from every token.
-pub fn slots_of(token: &Value) -> Vec<u8> {
+pub(crate) fn slots_of(token: &Value) -> Vec<u8> {
     let named = token.get("keyslots").and_then(Value::as_array).into_iter().flatten();
     named.filter_map(|slot| slot.as_str()?.parse().ok()).collect()
 }

@@ -12,7 +12,7 @@ use super::header::{Metadata, number};
 use super::{Credential, Cryptsetup, LuksError, QUICK, pipes};
 
 /// The unit of offsets in options of `cryptsetup`, and of sector numbers in encryption, in bytes.
-pub const SECTOR: u64 = 512;
+pub(crate) const SECTOR: u64 = 512;
 
 /// The names of a volume, and the start and the encryption of its data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,7 +60,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn volume_key(&self, volume: &Path, by: &Credential<'_>, slot: u8) -> Result<SecretBytes, LuksError> {
+    pub(crate) fn volume_key(&self, volume: &Path, by: &Credential<'_>, slot: u8) -> Result<SecretBytes, LuksError> {
         let mut command = self.command("luksDump");
         // All versions know this name of the option. None of them writes the key to a pipe as bytes.
         command.args(["--batch-mode", "--dump-master-key", "--key-file=-"]).arg(format!("--key-slot={slot}"));
@@ -78,7 +78,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn format_as(
+    pub(crate) fn format_as(
         &self,
         blank: &Path,
         layout: &Layout,

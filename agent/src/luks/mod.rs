@@ -33,7 +33,7 @@ use header::Header;
 use marks::Purpose;
 
 /// The Debian package that contains the program.
-pub const PACKAGE: &str = "cryptsetup-bin";
+pub(crate) const PACKAGE: &str = "cryptsetup-bin";
 
 /// Exit status of `cryptsetup` if the key opens no key slot.
 const NO_SLOT_OPENS: i32 = 2;
@@ -216,7 +216,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// I/O errors of reading it.
-    pub fn is_unfinished(&self, volume: &Path) -> io::Result<bool> {
+    pub(crate) fn is_unfinished(&self, volume: &Path) -> io::Result<bool> {
         // A header that cannot be read was never complete.
         let opens_nothing = |header: Header| {
             header.tokens_of(roles::TYPE).chain(header.tokens_of(first_use::TYPE)).count() == header.tokens.len()
@@ -245,7 +245,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn import_token(&self, volume: &Path, token: &Value) -> Result<(), LuksError> {
+    pub(crate) fn import_token(&self, volume: &Path, token: &Value) -> Result<(), LuksError> {
         self.import_token_as(volume, None, token)
     }
 
@@ -253,7 +253,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn import_token_as(&self, volume: &Path, number: Option<u8>, token: &Value) -> Result<(), LuksError> {
+    pub(crate) fn import_token_as(&self, volume: &Path, number: Option<u8>, token: &Value) -> Result<(), LuksError> {
         self.write_token(volume, number.map(|number| format!("--token-id={number}")).as_slice(), token)
     }
 
@@ -274,7 +274,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn remove_token(&self, volume: &Path, number: u8) -> Result<(), LuksError> {
+    pub(crate) fn remove_token(&self, volume: &Path, number: u8) -> Result<(), LuksError> {
         let mut command = self.command("token");
         command.arg("remove").arg(format!("--token-id={number}")).arg("--").arg(volume);
         self.run("token remove", volume, &mut command, None)?;
@@ -285,7 +285,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn add_slot(
+    pub(crate) fn add_slot(
         &self,
         volume: &Path,
         number: u8,
@@ -299,7 +299,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn add_slot_for(
+    pub(crate) fn add_slot_for(
         &self,
         purpose: Purpose,
         volume: &Path,
@@ -345,7 +345,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn prefer_slot(&self, volume: &Path, number: u8) -> Result<(), LuksError> {
+    pub(crate) fn prefer_slot(&self, volume: &Path, number: u8) -> Result<(), LuksError> {
         let mut command = self.command("config");
         command.arg("--priority=prefer").arg(format!("--key-slot={number}")).arg("--").arg(volume);
         self.run("config", volume, &mut command, None)?;
@@ -419,7 +419,7 @@ impl Cryptsetup {
     ///
     /// # Errors
     /// [`LuksError`].
-    pub fn open_slot(
+    pub(crate) fn open_slot(
         &self,
         volume: &Path,
         name: &str,
@@ -590,7 +590,7 @@ impl Cryptsetup {
 ///
 /// # Errors
 /// I/O errors of reading it.
-pub fn is_marked_unfinished(volume: &Path) -> io::Result<bool> {
+pub(crate) fn is_marked_unfinished(volume: &Path) -> io::Result<bool> {
     let mut file = File::open(volume)?;
     for (at, magic) in [(0, b"LUKS\xba\xbe"), (SECOND_HEADER, b"SKUL\xba\xbe")] {
         let mut header = [0; SUBSYSTEM + UNFINISHED.len() + 1];

@@ -78,7 +78,7 @@ fn about(ask: &Ask, what: &'static str, field: &str) -> Result<String, MetadataE
 ///
 /// # Errors
 /// [`MetadataError`].
-pub fn amd_certificate(address: SocketAddr, within: Duration) -> Result<Vec<u8>, MetadataError> {
+pub(crate) fn amd_certificate(address: SocketAddr, within: Duration) -> Result<Vec<u8>, MetadataError> {
     let (what, ask) = ("certificate of the processor", Ask { address, within, token: String::new() });
     let path = "/metadata/THIM/amd/certification";
     let answer = ask.text(what, "GET", path, &[("Metadata", "true")], limits::EVIDENCE_BYTES)?;

@@ -23,9 +23,10 @@ use keymesh_client::http::HttpError;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 
-pub use azure::{amd_certificate, tdx_quote, with_intermediates};
+pub(crate) use azure::amd_certificate;
+pub use azure::{tdx_quote, with_intermediates};
+pub use cloud::MetadataError;
 use cloud::{Ask, Cloud};
-pub use cloud::{MetadataError, StsError};
 pub use outside::NO_DEFAULT_ADDRESSES;
 pub use sts::Sts;
 

@@ -23,7 +23,7 @@ use crate::passphrase::Passphrase;
 use crate::{device, space};
 
 /// Minimum size of a volume. Its header takes 16 MiB.
-pub const MIN_BYTES: u64 = 17 * 1024 * 1024;
+pub(crate) const MIN_BYTES: u64 = 17 * 1024 * 1024;
 
 /// Size of a new volume's header, with the area for key slots.
 pub(super) const HEADER: u64 = 16 * 1024 * 1024;
@@ -42,7 +42,6 @@ const RANDOM: &str =
 
 /// The conditions for a new volume. By default, its device must read as zeros.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Terms {
     /// The content that may be overwritten, with all that is listed before it in [`Fill`].
     pub erase: Option<Fill>,
@@ -54,7 +53,6 @@ pub struct Terms {
 
 /// The reason why a volume cannot be created.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Unprepared {
     pub error: VolumeError,
     /// The content of the device, if that is the reason.

@@ -22,7 +22,6 @@
 
 pub mod checked;
 pub mod disk;
-#[doc(hidden)]
 pub mod disk_secret;
 mod error;
 pub mod first_use;
@@ -42,6 +41,7 @@ pub(crate) mod testing;
 pub mod token;
 
 pub use error::VolumeError;
+pub(crate) use make::MIN_BYTES;
 pub(crate) use make::complete_volume;
-pub use make::{MIN_BYTES, NewVolume, Terms, Unprepared};
+pub use make::{NewVolume, Terms};
 pub use token::{Token, TokenFields, forget_interruption, read_token};

@@ -55,7 +55,7 @@ struct Mount {
 
 /// The mounts and swap areas of an open volume.
 #[derive(Debug, PartialEq, Eq)]
-pub struct VolumeUsers {
+pub(crate) struct VolumeUsers {
     /// Swap space on the volume.
     pub swaps: Vec<PathBuf>,
     /// Mount points of file systems on the volume, newest first.
@@ -115,7 +115,7 @@ impl Machine {
     ///
     /// # Errors
     /// What the system or, with `files`, the caller needs from the volume, as text.
-    pub fn uses(&self, mapping: &Mapping, files: &[PathBuf]) -> Result<VolumeUsers, String> {
+    pub(crate) fn uses(&self, mapping: &Mapping, files: &[PathBuf]) -> Result<VolumeUsers, String> {
         let on_it =
             |devices: &BTreeSet<String>| devices.iter().any(|device| self.below(device).contains(&mapping.kernel));
         let table = self.mounts();

@@ -56,7 +56,6 @@ impl History {
     }
 
     /// Like [`History::write_next`], for requests whose key will get a key slot.
-    #[doc(hidden)]
     pub fn write_next_for_new_slot(&self, volume: &Path) -> Option<Receipt> {
         self.write(volume, |receipt| receipt.for_new_slot(system::random_bytes(), &ProcessKey::current().public()))
     }

@@ -85,7 +85,6 @@ pub fn may_open(cryptsetup: &Cryptsetup, volume: &Path, key: &DataKey) -> bool {
 
 /// The result of [`check`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fit {
     /// The key opens the key slot that its token names.
     Usual,

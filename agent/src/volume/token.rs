@@ -79,7 +79,7 @@ impl Token {
     }
 
     /// Returns the same token for another key slot.
-    pub fn in_slot(mut self, slot: u8) -> Self {
+    pub(crate) fn in_slot(mut self, slot: u8) -> Self {
         self.keyslots = vec![slot.to_string()];
         self
     }

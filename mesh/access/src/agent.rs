@@ -89,12 +89,6 @@ impl Agent {
         &self.identity
     }
 
-    /// Returns the value that names this process in its receipts.
-    #[doc(hidden)]
-    pub fn receipt_process(&self) -> [u8; 32] {
-        self.process.public()
-    }
-
     /// Does the same as [`NodePool::ask`] on the agent's platform. Nothing verifies the answer.
     ///
     /// # Errors

@@ -9,11 +9,11 @@
 use std::time::Duration;
 
 /// Maximum time for which a node can postpone an agent's next request.
-pub const MAX_REST: Duration = Duration::from_secs(30);
+pub(crate) const MAX_REST: Duration = Duration::from_secs(30);
 
 /// Exponential backoff between the attempts of one agent.
 #[derive(Debug)]
-pub struct Backoff {
+pub(crate) struct Backoff {
     next: Duration,
     most: Duration,
 }
@@ -34,7 +34,7 @@ impl Backoff {
 
 /// Returns how long to leave a node alone that asked for a delay of `wait`, if `left` remains in total. At least two
 /// more attempts fit into the remaining time.
-pub fn retry_delay(wait: Duration, left: Duration, luck: f64) -> Duration {
+pub(crate) fn retry_delay(wait: Duration, left: Duration, luck: f64) -> Duration {
     // Nodes count in whole seconds. Without a random part, all agents would return at the same moment of a second.
     let wait = wait.min(MAX_REST);
     let spread = Duration::from_secs(1).max(wait / 4).mul_f64(luck.clamp(0.0, 1.0));

@@ -152,7 +152,7 @@ impl Addresses {
     }
 
     /// Postpones requests to a node until the time that it named.
-    pub fn rest(&mut self, platform: &Arc<dyn Platform>, address: SocketAddr, wait: Millis, deadline: Instant) {
+    pub(crate) fn rest(&mut self, platform: &Arc<dyn Platform>, address: SocketAddr, wait: Millis, deadline: Instant) {
         let now = platform.instant();
         let within = deadline.saturating_duration_since(now);
         let rest = retry_delay(Duration::from_millis(wait.0), within, random_fraction(platform));
@@ -160,7 +160,7 @@ impl Addresses {
         self.resting.push((address, now + rest));
     }
 
-    pub fn rests(&self, address: SocketAddr, now: Instant) -> bool {
+    pub(crate) fn rests(&self, address: SocketAddr, now: Instant) -> bool {
         self.resting.iter().any(|(resting, until)| *resting == address && *until > now)
     }
 

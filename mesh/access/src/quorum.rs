@@ -283,7 +283,7 @@ impl BlindReleaseRequest {
     ///
     /// # Errors
     /// [`ClientError`].
-    pub fn send_without(&self, client: &mut Client, without: &[NodeId]) -> Result<QuorumReleased, ClientError> {
+    pub(crate) fn send_without(&self, client: &mut Client, without: &[NodeId]) -> Result<QuorumReleased, ClientError> {
         let (request, without) = (self.signed.bytes().to_vec(), without.to_vec());
         let quote = self.quote.clone().map_err(|source| ClientError::NoQuote { address: client.address(), source })?;
         client.post_to_custodians("/v1/quorum-release", &QuorumRelease { request, without, quote }, &self.recipient)

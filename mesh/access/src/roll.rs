@@ -29,7 +29,7 @@ impl Roll {
     }
 
     /// Notes a node that was reached.
-    pub fn meet(&mut self, client: &Client) {
+    pub(crate) fn meet(&mut self, client: &Client) {
         self.met.insert(client.address(), client.node());
         for card in client.members().into_iter().flat_map(|members| members.nodes()) {
             self.members.entry(card.node).or_insert_with(|| card.clone());
@@ -44,7 +44,7 @@ impl Roll {
     }
 
     /// Returns true if each configured address belongs to one of `nodes`, or to a node that does not serve the request.
-    pub fn no_other_is_configured(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn no_other_is_configured(&self, nodes: &BTreeSet<NodeId>) -> bool {
         // Operators signed these addresses, unlike those that a node announces.
         let doors = nodes.iter().filter_map(|node| self.members.get(node)).flat_map(|card| &card.door);
         self.configured.iter().all(|address| match self.met.get(address) {
@@ -54,13 +54,13 @@ impl Roll {
     }
 
     /// Returns true if only `nodes` can serve the request, according to the configuration and to all other nodes.
-    pub fn no_other_serves(&self, nodes: &BTreeSet<NodeId>) -> bool {
+    pub(crate) fn no_other_serves(&self, nodes: &BTreeSet<NodeId>) -> bool {
         self.no_other_is_configured(nodes)
             && self.members.keys().all(|node| nodes.contains(node) || !self.may_serve(node))
     }
 
     /// Returns true for a member that accepts connections, and has not said that it does not serve the request.
-    pub fn may_serve(&self, node: &NodeId) -> bool {
+    pub(crate) fn may_serve(&self, node: &NodeId) -> bool {
         !self.not_serving.contains(node) && self.members.get(node).is_some_and(NodeCard::is_reachable)
     }
 }

@@ -19,9 +19,9 @@ use keymesh_wire::ids::{DocumentId, KeyId, NodeId, StatementId};
 
 pub use self::decide::{DEFAULT_LOAN, grant, lend};
 #[doc(hidden)]
-pub use self::key_status::{KeyStatus, show_key};
+pub use self::key_status::show_key;
 pub(crate) use self::key_status::{WantedErasure, about_key};
-pub use self::request::DiskRequest;
+pub(crate) use self::request::DiskRequest;
 pub(crate) use self::request::Note;
 use self::request::Requests;
 use crate::error::AdminError;

@@ -341,7 +341,7 @@ impl From<TextFileError> for AdminError {
 }
 
 /// Returns the message of a node's error without the address.
-pub fn without_address(error: &ClientError) -> String {
+pub(crate) fn without_address(error: &ClientError) -> String {
     let (text, address) = (error.to_string(), error.address().to_string());
     text.strip_prefix(&format!("{address}: ")).map(str::to_owned).unwrap_or(text)
 }

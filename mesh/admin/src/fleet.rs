@@ -16,10 +16,10 @@ use keymesh_wire::body::{Body, EvidenceKind, Issuer, NewFleet, fleet_of_launcher
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::text::trim_copied;
 
-pub use self::add::{add, add_with, add_with_rule};
+pub use self::add::{add, add_with_rule};
 pub(crate) use self::add::{declared, define, ensure_usable};
 pub use self::definition::{FleetOptions, InheritAfter};
-pub use self::join_file::{WrittenFile, write as write_file, write_with as write_files};
+pub use self::join_file::write as write_files;
 pub use self::rule::Account;
 pub use self::user_data::Template;
 use crate::error::{AdminError, ErrorKind};

@@ -7,7 +7,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
-pub use keymesh_advisor::proposal::permanent_effect;
+pub(crate) use keymesh_advisor::proposal::permanent_effect;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{Body, KeyState, Subject};
 use keymesh_wire::entries::{ClaimEntry, InstanceEntry};
@@ -37,12 +37,12 @@ pub const REVOKED: &str = "It gets no more keys, so its volumes do not open afte
 pub type Releases = OnceCell<Result<Vec<AuditRecord>, AdminError>>;
 
 /// Describes what is lost with a proposal that nothing undoes.
-pub fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<String> {
+pub(crate) fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<String> {
     of_permanent_with(env, changes, proposal, &Releases::new())
 }
 
 /// Like [`of_permanent`], for one of several proposals.
-pub fn of_permanent_with(env: &Env, changes: &ChangeSet, proposal: &Body, read: &Releases) -> Vec<String> {
+pub(crate) fn of_permanent_with(env: &Env, changes: &ChangeSet, proposal: &Body, read: &Releases) -> Vec<String> {
     match proposal {
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => {
             // One line for each deleted key, so that any other key in a long list stands out.
@@ -116,14 +116,14 @@ pub fn of_key<G: BaseState>(
 }
 
 /// Describes the command that undoes something. Nodes accept it once the tenant's rights are final.
-pub fn how_to_undo(tenant: &PartialState, what: &str, command: &str) -> String {
+pub(crate) fn how_to_undo(tenant: &PartialState, what: &str, command: &str) -> String {
     let condition =
         if tenant.has_block() { "" } else { " once the rights of the tenant are final (keymesh tenant show)" };
     format!("{what}{condition}: keymesh {command}")
 }
 
 /// Describes the impact of revoking an instance or agent. `seen` contains its enrolments.
-pub fn of_subject(
+pub(crate) fn of_subject(
     env: &Env,
     changes: &mut ChangeSet<PartialTenant>,
     subject: &Subject,

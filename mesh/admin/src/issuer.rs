@@ -14,7 +14,7 @@ use keymesh_wire::printable::list_words;
 use keymesh_wire::printable::printable;
 use serde_json::json;
 
-pub use list::{IssuerList, list};
+pub use list::list;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};

@@ -124,7 +124,7 @@ pub fn wrap<G: BaseState>(
 }
 
 /// Adds a statement that creates a key with its first version.
-pub fn add_new<G: BaseState>(
+pub(crate) fn add_new<G: BaseState>(
     env: &Env,
     changes: &mut ChangeSet<G>,
     (keyring, generation): (KeyringId, Option<GenerationRef>),
@@ -142,7 +142,7 @@ pub fn add_new<G: BaseState>(
 
 /// Returns the time for a new version: now, but later than all existing versions. Releases return the version with the
 /// newest time, and the clock that dated the last one may have been ahead.
-pub fn after_all_versions(env: &Env, tenant: &PartialState, key: &KeyId) -> WallTime {
+pub(crate) fn after_all_versions(env: &Env, tenant: &PartialState, key: &KeyId) -> WallTime {
     let last = tenant.loaded_keys().get(key).and_then(|key| key.newest());
     last.map_or(env.now(), |last| env.now().max(last.time.plus(Millis(1))))
 }

@@ -99,9 +99,9 @@ pub use change::{Change, Operation};
 pub use error::{AdminError, ErrorKind};
 pub use machine::add::{AddedMachine, Addition, JoinFile, KeyChoice, NewMachine, OldAgent, add as add_machine};
 pub use machine::revoke::{Revoked, instance as revoke_machine};
-pub use plan::{Consequences, Plan, PlannedChange};
 #[doc(hidden)]
-pub use plan::{NextStep, Procedure};
+pub use plan::Procedure;
+pub use plan::{Consequences, Plan, PlannedChange};
 pub use report::outcome::ChangeOutcome;
 pub use report::tolerance_change::ToleranceChange;
 pub use session::context::{Context, ContextNode};

@@ -18,8 +18,8 @@ use keymesh_advisor::proposal::summary::describe_body;
 use keymesh_wire::statement::CheckedStatement;
 use serde::Serialize;
 
+pub use self::procedure::Procedure;
 pub(crate) use self::procedure::after_earlier_steps;
-pub use self::procedure::{NextStep, Procedure};
 use crate::change::Change;
 use crate::error::AdminError;
 use crate::impact::permanent_effect;
@@ -122,8 +122,7 @@ impl<T> fmt::Debug for Plan<T> {
 type Impact<S> = Box<dyn FnMut(&Env, &mut S) -> Vec<String>>;
 
 /// A plan in progress, with the state `S` that it needs later.
-#[doc(hidden)]
-pub struct Draft<S> {
+pub(crate) struct Draft<S> {
     state: S,
     consequences: Consequences,
     impact: Impact<S>,

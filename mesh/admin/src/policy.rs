@@ -1,7 +1,7 @@
 //! Manages the Cedar policies of a scope. Policies are checked here, as every node checks them, before they are signed. The
 //! modules below test, explain and compare them.
 
-pub mod approval_logs;
+pub(crate) mod approval_logs;
 mod cases;
 pub mod edit;
 pub mod evaluation_context;
@@ -10,7 +10,7 @@ pub mod extend;
 pub mod history;
 pub mod owners;
 mod preview;
-pub mod prospect;
+pub(crate) mod prospect;
 mod record_file;
 mod render;
 pub mod replay;

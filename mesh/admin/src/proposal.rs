@@ -25,7 +25,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde_json::{Map, Value, json};
 
-pub use self::endorse::{EndorsementReport, endorse, endorse_described, endorse_listed};
+pub use self::endorse::{endorse, endorse_described, endorse_listed};
 pub(crate) use self::endorse::{refusal, targets};
 pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
@@ -191,8 +191,7 @@ fn with_source(mut details: Details, body: Option<&Body>) -> Details {
     details
 }
 
-/// Returns the entries of `keymesh pending --json` for the steps of a change. They have the form of single proposals, which
-/// scripts for 0.3.0 look for.
+/// Returns the entries of `keymesh pending --json` for the steps of a change. They have the form of single proposals.
 #[doc(hidden)]
 pub fn step_entries(document: &Document, change: &PendingProposal) -> Vec<Value> {
     let described = change.details.get("steps").and_then(Value::as_array).into_iter().flatten();

@@ -55,7 +55,6 @@ pub fn create(
 ) -> Result<Plan<CreatedRoot>, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
-    if !hardware.is_empty() {}
     let names = principal_names(env, tenant);
     let is_suggested = texts.is_empty();
     if is_suggested {

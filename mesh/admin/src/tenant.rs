@@ -5,7 +5,7 @@ pub mod displace;
 pub mod placement;
 pub mod post_quantum;
 pub mod sealing_check;
-pub mod trust_basis;
+pub(crate) mod trust_basis;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -147,7 +147,6 @@ pub fn place(env: &Env, who: &str, leases: bool, own: Option<bool>) -> Result<Pl
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let own = own.unwrap_or_else(|| tenant.nodes.get(&card.node).is_some_and(|placed| placed.own));
-    if own {}
     changes.add(env, &Body::PlaceNode(Placement { own, ..placement(&card, leases) }))?;
     Ok(Draft::of(env, changes).then(move |env, changes| {
     let sent = send_placements(env, changes, std::slice::from_ref(&card))?;

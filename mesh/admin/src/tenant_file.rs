@@ -31,7 +31,7 @@ use self::comparison::Comparison;
 use self::difference::Action;
 pub use self::difference::Extras;
 use self::draft::Obstacle;
-pub use self::export::{Exported, export};
+pub use self::export::export;
 use self::proposals::{Obsolete, ProposalState};
 use self::read::TenantFile;
 pub use self::report::{Applied, State};

@@ -39,7 +39,7 @@ pub fn tenant(env: &Env, named: Option<&str>) -> Result<Plan, AdminError> {
 
 /// Adopts the rules of this version for a tenant whose present ones would lose keys with the `lost` nodes. Until these are
 /// declared lost, the voters may be too few to confirm it.
-pub fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
+pub(crate) fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
     let names = principal_names(env, changes.held.tenant());
     env.warn(WarningKind::LossOfKeys, format_args!(
         "under the present rules of {}, the loss of these nodes undoes earlier decisions, so that keys do not open. \

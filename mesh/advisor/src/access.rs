@@ -28,7 +28,6 @@ pub struct Machines {
 
 /// The access of one machine to one key.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Access {
     /// The decision about its own request or, for a gateway, the best one for any client.
     pub outlook: Outlook,

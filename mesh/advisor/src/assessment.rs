@@ -23,7 +23,6 @@ use crate::proposal::list::{Proposal, decisions_of};
 
 /// Everything that admins should know before they sign.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Assessment {
     /// The warnings that the effects do not contain.
     pub warnings: Vec<Warning>,

@@ -36,7 +36,6 @@ mod mesh;
 mod node;
 mod node_custody;
 mod releases;
-#[doc(hidden)]
 pub mod rules;
 mod survey;
 mod tenant;
@@ -351,7 +350,6 @@ pub fn of_lessees(tenant: &TenantState, around: &Surroundings) -> Option<Finding
 }
 
 /// Returns the condition of a tenant in which these machines refuse to format a disk.
-#[doc(hidden)]
 pub fn of_unformatted_disks(tenant: TenantId, machines: &BTreeSet<String>) -> Option<Finding> {
     let details = tenant::some_of(machines.iter().cloned().collect())?;
     Some(Finding {

@@ -22,8 +22,8 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 pub(crate) use self::comparison::without_preview;
-pub use self::warning::{Harm, Warning};
-#[doc(hidden)]
+pub(crate) use self::warning::Harm;
+pub use self::warning::Warning;
 pub use self::words::{warning_lines, with_messages};
 use crate::access_changes::{AccessChange, AccessChanges};
 use crate::outlook::ApprovalLogs;
@@ -34,7 +34,6 @@ const NAMED_KEYS: usize = 3;
 
 /// The effects of a change on a tenant as it is now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Effects {
     pub loses: Vec<Affected>,
     pub gains: Vec<Affected>,
@@ -59,7 +58,6 @@ impl Effects {
 
 /// A machine, or a client of it, with the keys that it gains or loses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Affected {
     pub instance: String,
     pub agent: PrincipalId,

@@ -127,7 +127,7 @@ fn membership_ends(tenant: &TenantState, now: WallTime) -> BTreeMap<&str, Vec<Wa
 }
 
 /// Returns true if more custodians have reached a fleet's hourly limit than may be dishonest.
-pub fn has_reached_limit(tenant: &TenantState, fleet: &NewFleet, now: WallTime) -> bool {
+pub(crate) fn has_reached_limit(tenant: &TenantState, fleet: &NewFleet, now: WallTime) -> bool {
     tenant.live_roots().flat_map(|root| &root.committees).any(|committee| {
         let full = committee.spec.members.iter().filter(|custodian| tenant.has_reached_limit(custodian, fleet, now));
         full.count() > usize::from(committee.spec.faults)

@@ -21,10 +21,8 @@
 //! | What depends on too few admins? | [`trust_basis`] |
 //! | How are concurrent edits of texts merged? | [`materialise`] |
 
-#[doc(hidden)]
 pub mod access;
 mod access_changes;
-#[doc(hidden)]
 pub mod assessment;
 pub mod conditions;
 pub mod effects;
@@ -40,12 +38,9 @@ pub mod paths;
 pub mod planner;
 pub mod policy;
 pub mod proposal;
-#[doc(hidden)]
 pub mod published_roots;
 pub mod requests;
-#[doc(hidden)]
 pub mod root_options;
-#[doc(hidden)]
 pub mod survival;
 pub mod token_rules;
 pub mod trust_basis;

@@ -124,7 +124,7 @@ pub fn fields_of(document: &Document) -> Materialised {
 }
 
 /// Like [`fields_of`], but only for the fields whose paths start with `thing`.
-pub fn fields_about(thing: &str, document: &Document) -> Materialised {
+pub(crate) fn fields_about(thing: &str, document: &Document) -> Materialised {
     let is_about = |op: &ViewOp| {
         let (ViewOp::Put { path, .. } | ViewOp::Delete { path }) = op;
         path.first().is_some_and(|first| first == thing)

@@ -12,7 +12,6 @@ use crate::partial_state::PartialState;
 use crate::words::short;
 
 /// Returns the name under which a gateway gets a role for its clients.
-#[doc(hidden)]
 pub fn gateway_name(agent: &PrincipalId) -> String {
     format!("gateway-{}", agent.short())
 }
@@ -57,14 +56,12 @@ impl Names {
     }
 
     /// Adds nodes that have left the mesh.
-    #[doc(hidden)]
     pub fn with_removed_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.removed_nodes.extend(nodes);
         self
     }
 
     /// Returns true if the node is known to have left the mesh.
-    #[doc(hidden)]
     pub fn is_removed(&self, node: &NodeId) -> bool {
         self.removed_nodes.contains(node)
     }

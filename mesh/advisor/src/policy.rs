@@ -7,7 +7,6 @@ pub mod edit;
 pub mod explain;
 mod forbids;
 pub mod history;
-#[doc(hidden)]
 pub mod permits;
 mod reading;
 pub mod review;

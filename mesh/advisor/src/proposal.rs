@@ -6,11 +6,9 @@
 
 mod change;
 mod facts;
-#[doc(hidden)]
 pub mod fate;
 mod fleets;
 mod lines;
-#[doc(hidden)]
 pub mod list;
 mod objects;
 mod policy;
@@ -58,7 +56,6 @@ pub struct Details {
     /// The policies that are not compared yet: each one in force, and the proposed one.
     policies: Vec<(String, String)>,
     /// All warnings of the assessment.
-    #[doc(hidden)]
     pub warnings: Vec<Warning>,
     /// The steps of a change that are not formatted yet.
     steps: Vec<change::Step>,
@@ -77,7 +74,6 @@ impl GatheredDetails {
     }
 
     /// Like [`GatheredDetails::of`], for one of many proposals.
-    #[doc(hidden)]
     pub fn among(fates: &Fates<'_>, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
         let (mut details, document) = (Details::default(), fates.document);
         details.case = Some(Case::of_proposal(fates, id, names));
@@ -101,7 +97,6 @@ impl GatheredDetails {
     }
 
     /// Like [`GatheredDetails::finish`], at a later time.
-    #[doc(hidden)]
     pub fn finish_at(mut self, now: WallTime) -> Details {
         self.0.compare_policies();
         self.0.format_steps();
@@ -140,10 +135,9 @@ pub fn permanent_effect(change: &Body) -> Option<&'static str> {
         Body::UseMasks(MaskScope::Leased) => {
             Some("New generations of leased keyrings will also need secrets of the custodians. This cannot be undone.")
         }
-        Body::UseMasks(MaskScope::All) => Some(
-            "Agents and gateways of earlier versions will not get new keys of quorum keyrings, also not at boot. Update all of \
-             them first, including each initramfs. This cannot be undone.",
-        ),
+        Body::UseMasks(MaskScope::All) => {
+            Some("New keys of all keyrings will also need secrets of the custodians. This cannot be undone.")
+        }
         Body::NameHolders(_) => {
             Some("Enough of the named holders together can open everything under the root. Nothing can revoke this.")
         }
@@ -154,7 +148,7 @@ pub fn permanent_effect(change: &Body) -> Option<&'static str> {
 /// Returns true if a tenant's overview, with the key that a proposal names, is enough to describe the proposal.
 ///
 /// Decisions about custodians and roots are never among these, so that admins do not take them on the custodians' word.
-pub fn follows_from_overview(body: &Body) -> bool {
+pub(crate) fn follows_from_overview(body: &Body) -> bool {
     matches!(
         body,
         Body::AddAdmin(_)

@@ -14,11 +14,9 @@ use keymesh_wire::ids::BlobHash;
 /// A provider whose roots this program contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cloud {
-    #[doc(hidden)]
     pub kind: EvidenceKind,
     file: &'static str,
     /// Gaps in the roots' coverage.
-    #[doc(hidden)]
     pub limits: &'static str,
 }
 
@@ -84,13 +82,11 @@ pub(crate) fn has_subject(subject: &str) -> bool {
 
 impl Cloud {
     /// Returns all providers with their names.
-    #[doc(hidden)]
     pub fn all() -> impl Iterator<Item = (&'static str, Self)> {
         ["aws", "azure", "intel", "amd"].into_iter().filter_map(|name| Some((name, name.parse().ok()?)))
     }
 
     /// Returns each root's name and source, and the root as a tenant stores it.
-    #[doc(hidden)]
     pub fn certificates(self) -> Vec<(&'static str, Vec<u8>)> {
         let read = |(source, pem): (&'static str, &str)| {
             let roots = read_trusted(self.kind, pem.as_bytes(), None).expect("the built-in roots are valid");

@@ -84,7 +84,6 @@ impl Survives {
 
 /// The result of the worst loss of one kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Row {
     pub loss: Loss,
     pub survives: Survives,
@@ -106,7 +105,6 @@ impl Row {
 
 /// The facts about nodes that no document has.
 #[derive(Debug, Clone, Default)]
-#[non_exhaustive]
 pub struct Observations {
     /// The continuous backups of the nodes that answered.
     pub backups: BTreeMap<NodeId, Vec<BackupProgress>>,

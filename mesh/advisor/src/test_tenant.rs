@@ -20,7 +20,7 @@ pub fn folded(builder: &DocumentBuilder) -> Document {
     assemble(builder.statements().to_vec()).expect("a whole document").document
 }
 
-pub struct TestTenant {
+pub(crate) struct TestTenant {
     pub tenant: DocumentBuilder,
     pub keyring: KeyringId,
     pub key: KeyId,

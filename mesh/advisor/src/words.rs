@@ -87,7 +87,7 @@ pub fn holder_names(set: &HolderSet) -> Vec<String> {
 }
 
 /// Returns the name of a hardware term for a sentence.
-pub fn hardware_term(term: &HardwareTerm) -> String {
+pub(crate) fn hardware_term(term: &HardwareTerm) -> String {
     format!("hardware term {} (preview)", term.name)
 }
 

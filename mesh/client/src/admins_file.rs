@@ -60,7 +60,6 @@ impl AdminsFile {
     }
 
     /// Like [`AdminsFile::read`], with the roots.
-    #[doc(hidden)]
     pub fn history(&self, tenant: &TenantId) -> Result<Option<KnownHistory>, AdminsFileError> {
         Ok(self.content()?.tenants.remove(tenant))
     }
@@ -81,7 +80,6 @@ impl AdminsFile {
     }
 
     /// Stores a history that was counted from `before`, unless another process has stored a different one since.
-    #[doc(hidden)]
     pub fn follow(
         &self,
         tenant: TenantId,
@@ -92,7 +90,6 @@ impl AdminsFile {
     }
 
     /// Stores a history that a person has confirmed, even an older one.
-    #[doc(hidden)]
     pub fn overrule(&self, tenant: TenantId, history: &KnownHistory) -> Result<(), AdminsFileError> {
         self.update(tenant, |_| Some(history.clone()))
     }

@@ -32,7 +32,7 @@ pub enum CertificateError {
 ///
 /// # Errors
 /// [`CertificateError`] for anything but a well-formed certificate with an Ed25519 key.
-pub fn node_of(der: &[u8]) -> Result<NodeId, CertificateError> {
+pub(crate) fn node_of(der: &[u8]) -> Result<NodeId, CertificateError> {
     let mut outer = Reader(der);
     let mut certificate = Reader(outer.take(SEQUENCE, "outermost sequence")?);
     outer.end("end")?;

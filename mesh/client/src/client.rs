@@ -43,10 +43,10 @@ use crate::system;
 pub const ANSWER_BYTES: usize = limits::FRAME_BYTES;
 
 /// Maximum size of the response to a `GET`, in bytes. It is larger because clients read whole documents this way.
-pub const READ_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const READ_BYTES: usize = 64 * 1024 * 1024;
 
 /// A released key with the node's response, or the reason why there is none.
-pub type ReleaseResult = Result<(DataKey, Released), ClientError>;
+pub(crate) type ReleaseResult = Result<(DataKey, Released), ClientError>;
 
 /// Verified members, and their roster if voters confirmed them.
 type Followed = (Members, Option<RosterPin>);
@@ -248,7 +248,6 @@ impl Client {
     }
 
     /// Notes this node in `silent` whenever a request times out.
-    #[doc(hidden)]
     pub fn report_timeouts_to(&mut self, silent: Arc<Mutex<SilentNodes<SocketAddr>>>) {
         self.silent = Some(silent);
     }

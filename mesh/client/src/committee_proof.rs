@@ -24,14 +24,13 @@ mod counting;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::{Body, CommitteeSpec, RootReplacement, RootSpec};
-use keymesh_wire::entries::{RootEntry, TenantOverview};
-use keymesh_wire::ids::{NodeId, PrincipalId, RootId, StatementId, TenantId};
+use keymesh_wire::entries::RootEntry;
+use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::counting::SignedProof;
-use crate::custodian_answers::RootQuorums;
 use crate::mutant::{self, Mutant};
 
 /// Maximum number of statements in a proof.
@@ -124,7 +123,7 @@ impl KnownAdmins {
     }
 
     /// Returns true if these know everything that `other` knows, and more.
-    pub fn is_later_than(&self, other: &Self) -> bool {
+    pub(crate) fn is_later_than(&self, other: &Self) -> bool {
         self != other
             && self.changes.is_superset(&other.changes)
             && self.waiting.is_superset(&other.waiting)
@@ -178,18 +177,6 @@ impl EndorsedCommittees {
     pub fn leads_to<'p>(&self, admins: impl IntoIterator<Item = &'p PrincipalId>, roots: &[RootEntry]) -> bool {
         self.admins.admins.keys().eq(admins.into_iter().collect::<BTreeSet<_>>())
             && roots.iter().all(|root| !root.live || self.knows_root(root))
-    }
-
-    /// Returns true if the count [leads to](Self::leads_to) the overviews of custodians that can open a root. Fewer are not
-    /// enough, because the admins decide who gets keys.
-    pub fn is_confirmed_by<'o>(&self, shown: impl IntoIterator<Item = (NodeId, &'o TenantOverview)>) -> bool {
-        let agrees = |(_, overview): &(NodeId, &TenantOverview)| {
-            self.leads_to(overview.admins.iter().map(|admin| &admin.person.principal), &overview.roots)
-        };
-        let agreeing: BTreeMap<NodeId, &TenantOverview> = shown.into_iter().filter(agrees).collect();
-        let nodes = agreeing.keys().copied().collect();
-        let roots = agreeing.values().flat_map(|overview| &overview.roots).filter(|root| root.live);
-        roots.filter_map(RootQuorums::of).any(|quorums| quorums.can_open(&nodes))
     }
 
     /// Returns true if the admins agreed on this reshare.

@@ -21,7 +21,7 @@ impl DeadlineStream {
         Ok(Self { tcp, deadline })
     }
 
-    pub fn set_deadline(&mut self, deadline: Instant) {
+    pub(crate) fn set_deadline(&mut self, deadline: Instant) {
         self.deadline = deadline;
     }
 }

@@ -104,7 +104,6 @@ impl DiskName {
     }
 
     /// Returns true if both names can mean one disk, as `sdf` and `xvdf` do on AWS's Xen machines.
-    #[doc(hidden)]
     pub fn may_equal(&self, other: &Self) -> bool {
         self == other || self.aws_slot().is_some_and(|slot| Some(slot) == other.aws_slot())
     }
@@ -190,12 +189,6 @@ impl MountPoint {
             false => return Ok(()),
         };
         Err(format!("the mount points {self} and {other} {conflict}; choose another directory"))
-    }
-
-    /// Returns the path and the text of the drop-in with which a service waits for the mount.
-    pub fn drop_in(&self, service: &ServiceName) -> (String, String) {
-        let (name, text) = self.drop_in_of_services();
-        (format!("{UNITS}/{service}.d/{name}"), text)
     }
 
     /// Returns the file name and the text of that drop-in, which are the same for all services.
@@ -288,7 +281,6 @@ impl fmt::Display for ServiceName {
 /// A file system that the agent can make on a new disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum FileSystem {
     #[default]
     Ext4,

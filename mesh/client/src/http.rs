@@ -18,7 +18,7 @@ use ureq_proto::client::{Call, RecvResponseResult, SendRequestResult};
 use ureq_proto::http::{self, Response, Version, header};
 
 /// Maximum size of a response's header, in bytes.
-pub const HEAD_BYTES: usize = 16 * 1024;
+pub(crate) const HEAD_BYTES: usize = 16 * 1024;
 
 /// Number of bytes allocated ahead of the received ones. A record of TLS has at most that many.
 const STEP: usize = 16 * 1024;

@@ -25,7 +25,7 @@ use keymesh_wire::ids::{NodeId, RootId, StatementId, TenantId};
 use serde::{Deserialize, Serialize};
 
 pub use self::drill::{DrillError, admins_after_drill, claimed_admins};
-pub use self::fingerprint::{Fingerprint, FingerprintError, Fingerprints};
+pub use self::fingerprint::{Fingerprint, Fingerprints};
 use self::roots::KnownRoots;
 pub use self::roots::Setback;
 use crate::committee_proof::{CommitteeProofError, EndorsedCommittees, KnownAdmins, SignedProof};

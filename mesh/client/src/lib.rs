@@ -16,7 +16,6 @@
 //! This crate has no async runtime and depends only on `keymesh-wire`, so that the agent stays small.
 
 pub mod admins_file;
-#[doc(hidden)]
 pub mod asking;
 pub mod atomic_file;
 mod certificate;
@@ -33,9 +32,7 @@ pub mod holder;
 pub mod http;
 pub mod https_url;
 pub mod keyfile;
-#[doc(hidden)]
 pub mod known_history;
-#[doc(hidden)]
 pub mod mutant;
 pub mod names;
 pub mod passphrase_input;

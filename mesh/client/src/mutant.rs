@@ -63,7 +63,8 @@ pub enum Mutant {
 
 impl Mutant {
     /// The mutants of [`crate::known_history`], which its own tests detect.
-    pub const OF_MEMORY: [Self; 10] = [
+    #[cfg(all(test, feature = "mutants"))]
+    pub(crate) const OF_MEMORY: [Self; 10] = [
         Self::MissingAdditionsIgnored,
         Self::HolesIgnored,
         Self::OtherAdminsIgnored,

@@ -94,14 +94,12 @@ impl Pins {
     }
 
     /// Returns the line that ties a configuration to these pins. It changes only with the lessees, as the addresses do.
-    #[doc(hidden)]
     pub fn comment(&self) -> String {
         let ids: Vec<u8> = self.lessees.iter().flat_map(|node| *node.as_bytes()).collect();
         format!("{COMMENT}{}", data_encoding::HEXLOWER.encode(&BlobHash::of(&ids).as_bytes()[..8]))
     }
 
     /// Returns true if the text of a configuration has the [`Pins::comment`] of other nodes.
-    #[doc(hidden)]
     pub fn contradicts(&self, config: &str) -> bool {
         config.lines().any(|line| line.starts_with(COMMENT) && line.trim_end() != self.comment())
     }

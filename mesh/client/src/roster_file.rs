@@ -56,7 +56,7 @@ impl RosterFile {
     }
 
     /// Returns the least number of voters that must have confirmed the first roster.
-    pub fn first_votes(&self) -> usize {
+    pub(crate) fn first_votes(&self) -> usize {
         self.first_votes
     }
 
@@ -66,7 +66,6 @@ impl RosterFile {
     }
 
     /// Like [`RosterFile::read`], with the operators.
-    #[doc(hidden)]
     pub fn read_all(&self) -> Option<(RosterPin, OperatorMemory)> {
         let mut text = String::new();
         File::open(&self.path).and_then(|file| file.take(MAX_BYTES).read_to_string(&mut text)).ok()?;

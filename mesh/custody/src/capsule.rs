@@ -37,9 +37,9 @@ use crate::suite::{self, Element, MAX_POINT_LEN, MAX_SCALAR_LEN, Scalar, Suite};
 /// Longest payload, in bytes.
 pub const MAX_PAYLOAD: usize = 64 * 1024 + 128;
 /// Longest label, in bytes.
-pub const MAX_LABEL: usize = 4 * 1024;
+pub(crate) const MAX_LABEL: usize = 4 * 1024;
 /// Maximum number of committees that one capsule can require.
-pub const MAX_COMMITTEES: usize = 16;
+pub(crate) const MAX_COMMITTEES: usize = 16;
 
 const KDF_SALT: &[u8] = b"keymesh-custody-v1 TDH2 key schedule";
 
@@ -318,7 +318,7 @@ impl<C: Suite> VerifiedCapsule<C> {
     }
 
     /// Returns the group keys of the required roots, in order.
-    pub fn group_keys(&self) -> &[Vec<u8>] {
+    pub(crate) fn group_keys(&self) -> &[Vec<u8>] {
         &self.context.keys
     }
 

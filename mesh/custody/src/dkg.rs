@@ -199,7 +199,7 @@ enum State<C: Suite> {
     AwaitingEchoes(round1::SecretPackage<C>),
     AwaitingSubShares(round2::SecretPackage<C>),
     Done,
-    Ended(Abort),
+    Ended,
 }
 
 impl<C: Suite> Dkg<C> {
@@ -256,23 +256,15 @@ impl<C: Suite> Dkg<C> {
             return Err(DkgError::OtherSession { from, kind });
         }
         match &self.state {
-            State::Done | State::Ended(_) => return Ok(Vec::new()),
+            State::Done | State::Ended => return Ok(Vec::new()),
             State::AwaitingRound1(_) | State::AwaitingEchoes(_) | State::AwaitingSubShares(_) => {}
         }
         let mut outputs = Vec::new();
         if let Err(abort) = self.store(from, kind, message).and_then(|()| self.advance(&mut outputs)) {
-            self.end(State::Ended(abort.clone()));
+            self.end(State::Ended);
             outputs.push(Output::Aborted(abort));
         }
         Ok(outputs)
-    }
-
-    /// Returns the reason if the run ended without a root.
-    pub fn aborted(&self) -> Option<&Abort> {
-        match &self.state {
-            State::Ended(abort) => Some(abort),
-            State::AwaitingRound1(_) | State::AwaitingEchoes(_) | State::AwaitingSubShares(_) | State::Done => None,
-        }
     }
 
     /// Returns the committee that generates the root.
@@ -294,7 +286,7 @@ impl<C: Suite> Dkg<C> {
             State::AwaitingRound1(_) => Some((MessageKind::Round1, missing(&|m| self.round1.contains_key(m)))),
             State::AwaitingEchoes(_) => Some((MessageKind::Echo, missing(&|m| self.echoes.contains_key(m)))),
             State::AwaitingSubShares(_) => Some((MessageKind::SubShare, missing(&|m| self.sub_shares.contains_key(m)))),
-            State::Done | State::Ended(_) => None,
+            State::Done | State::Ended => None,
         }
     }
 

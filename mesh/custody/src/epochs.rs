@@ -55,7 +55,9 @@ mod redistribute;
 pub mod repair;
 
 pub use change::{Change, ChangeError};
-pub use complaint::{Complaint, Fault, ForeignComplaint};
-pub use deal::{CheckError, Deal, DealError, DealingError, SubShare, VerifiedDeal, deal};
+pub use complaint::{Complaint, Fault};
+pub use deal::{CheckError, Deal, DealError, SubShare, VerifiedDeal, deal};
 pub use key::{EpochKey, EpochSecret};
 pub use redistribute::{RedistributeError, Redistributed, TakeError, redistribute, take};
+#[cfg(test)]
+pub(crate) use {complaint::ForeignComplaint, deal::DealingError};

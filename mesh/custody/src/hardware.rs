@@ -42,9 +42,9 @@ use crate::share::RootPublic;
 use crate::suite::Ristretto;
 
 /// Length of a public key, compressed, in bytes.
-pub const KEY_LEN: usize = 33;
+pub(crate) const KEY_LEN: usize = 33;
 /// Maximum number of hardware terms that one capsule can require.
-pub const MAX_TERMS: usize = 4;
+pub(crate) const MAX_TERMS: usize = 4;
 
 /// Identifies the encoding. Numbers from 0x8000 are previews, which later versions need not read.
 const PREVIEW_FORMAT: u16 = 0x8001;
@@ -226,24 +226,6 @@ impl StoredCapsule {
         let capsule = self.capsule.verify(&inner_label(&context, &part.commitments), publics)?;
         let question = Some(TermQuestion::new(&part.point, context));
         Ok((capsule, HardwareTerms { question, commitments: part.commitments }))
-    }
-
-    /// Verifies the capsule like [`StoredCapsule::verify`], if it has one of these labels.
-    ///
-    /// # Errors
-    /// The errors of [`Capsule::verify`] for the last label.
-    pub fn verify_any(
-        self,
-        labels: &[Vec<u8>],
-        publics: &[RootPublic<Ristretto>],
-        terms: &[TermKey],
-    ) -> Result<(VerifiedCapsule<Ristretto>, HardwareTerms), CapsuleError> {
-        let Some((last, others)) = labels.split_last() else { return Err(CapsuleError::ProofRefused) };
-        let mut verified = others.iter().filter_map(|label| self.clone().verify(label, publics, terms).ok());
-        if let Some(verified) = verified.next() {
-            return Ok(verified);
-        }
-        self.verify(last, publics, terms)
     }
 
     /// Returns the length of the payload, which is not secret. It includes [`crate::mask::CAPSULE_OVERHEAD`] if the capsule

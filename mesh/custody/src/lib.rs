@@ -78,17 +78,19 @@ mod threshold;
 #[cfg(test)]
 mod tests;
 
-pub use capsule::{Capsule, CapsuleError, CapsuleHead, MAX_COMMITTEES, MAX_LABEL, MAX_PAYLOAD, VerifiedCapsule, seal};
+#[cfg(test)]
+pub(crate) use capsule::MAX_LABEL;
+pub use capsule::{Capsule, CapsuleError, CapsuleHead, MAX_PAYLOAD, VerifiedCapsule, seal};
 pub use codec::DecodeError;
 pub use combine::{BoundPartial, CombineError, Culprit, Opened, combine};
 pub use committee::Committee;
 pub use derive::{Derived, DerivedPartial, combine_derived, derive_partial};
-pub use dkg::{
-    Abort, Broadcast, Disagreement, Dkg, DkgError, DkgMessage, Echo, MessageKind, Outcome, Output, Round1, SubShare,
-};
+#[cfg(test)]
+pub(crate) use dkg::{Abort, DkgError, MessageKind};
+pub use dkg::{Broadcast, Disagreement, Dkg, DkgMessage, Echo, Outcome, Output, Round1, SubShare};
 pub use partial::{Partial, PartialError, open_partial};
 pub use public_hash::public_hash;
 pub use seats::{ExchangeError, ExchangePartial, PublicShare, Seat, SeatPlan, combine_exchange, combine_public};
 pub use share::{KeyShare, RootPublic};
-pub use suite::{Ciphersuite, Element, Ristretto, Scalar, Suite};
+pub use suite::{Ristretto, Suite};
 pub use threshold::{CommitteeError, MemberIndex, Threshold};

@@ -35,7 +35,7 @@ use crate::share::RootPublic;
 use crate::suite::Ristretto;
 
 pub use envelope::{Author, Envelope, Secret, open_version, public_key, set_secret};
-pub use values::{SetValues, Unmasked};
+pub use values::SetValues;
 
 /// Number of bytes that [`Author::seal`] adds to a payload.
 pub const CAPSULE_OVERHEAD: usize = 1 + cipher::COMMITTING + TAG_LEN;

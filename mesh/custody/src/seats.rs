@@ -27,6 +27,8 @@
 //! - uses each label for one purpose, because a recipient who may exchange points can use the key for anything;
 //! - compares the seat in each share with that of the custodian that sent it.
 
+#[cfg(test)]
+pub(crate) use combine::{Combined, combine_exchange_with_culprits, combine_public_with_culprits};
 use std::fmt;
 
 use hkdf::Hkdf;
@@ -42,9 +44,7 @@ mod shares;
 #[cfg(test)]
 mod vectors;
 
-pub use combine::{
-    Combined, combine_exchange, combine_exchange_with_culprits, combine_public, combine_public_with_culprits,
-};
+pub use combine::{combine_exchange, combine_public};
 pub use shares::{ExchangePartial, PublicShare};
 
 /// Length of a compressed point, in bytes.
@@ -52,7 +52,7 @@ pub const POINT_BYTES: usize = 33;
 /// Maximum number of seats. Each has one bit in the number of a set.
 pub const MAX_SEATS: usize = 63;
 /// Maximum number of seeds for one seat.
-pub const MAX_SEEDS: usize = 128;
+pub(crate) const MAX_SEEDS: usize = 128;
 
 const PRF_SALT: &[u8] = b"keymesh-custody-v1 seat seed";
 

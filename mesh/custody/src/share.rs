@@ -88,7 +88,7 @@ impl<C: Suite> RootPublic<C> {
     }
 
     /// Returns the canonical bytes of a member's verifying share, or `None` for an index above n.
-    pub fn verifying_share(&self, index: MemberIndex) -> Option<&[u8]> {
+    pub(crate) fn verifying_share(&self, index: MemberIndex) -> Option<&[u8]> {
         self.share_bytes.chunks_exact(C::POINT_LEN).nth(index.offset())
     }
 

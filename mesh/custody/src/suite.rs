@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 
 use curve25519_dalek::traits::VartimeMultiscalarMul;
 use curve25519_dalek::{ristretto::RistrettoPoint, scalar::Scalar as Scalar25519};
-pub use frost_core::{Ciphersuite, Element, Scalar};
+pub(crate) use frost_core::{Ciphersuite, Element, Scalar};
 use frost_core::{Field, Group};
 use sha2::{Digest, Sha512};
 

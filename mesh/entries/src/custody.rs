@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use keymesh_client::committee_proof::{CommitteeProofError, EndorsedCommittees};
+pub use keymesh_client::committee_proof::EndorsedCommittees;
 use keymesh_client::committee_proof::{STATEMENTS, count_named_by, is_proposal};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;

@@ -20,7 +20,6 @@ pub struct NodeStatus {
 
 /// A node's section `[backup]`, which only operators may read. It names files, but has none of their contents.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackupSettings {
     pub destinations: Vec<String>,
     /// The names of the recipients' cards.

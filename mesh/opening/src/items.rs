@@ -50,7 +50,7 @@ impl ItemAnswers {
     }
 
     /// Returns the public share of a Tang key, if the custodian signed it.
-    pub fn signed_share(&self) -> Option<Vec<u8>> {
+    pub(crate) fn signed_share(&self) -> Option<Vec<u8>> {
         SignedShare::open(&self.binding, self.item(0)?)
     }
 

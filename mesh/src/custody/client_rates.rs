@@ -24,7 +24,7 @@ const MAX_CLIENTS: usize = 65_536;
 
 /// A registered client of a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ClientId {
+pub(crate) struct ClientId {
     pub tenant: TenantId,
     pub keyring: KeyringId,
     pub name: String,
@@ -32,7 +32,7 @@ pub struct ClientId {
 
 /// Items of a request that count for a client's limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClientItems {
+pub(crate) struct ClientItems {
     pub client: ClientId,
     pub items: u32,
     /// The client's limit.
@@ -42,7 +42,7 @@ pub struct ClientItems {
 /// Items that count for a client, until they are given back.
 #[derive(Debug)]
 #[must_use]
-pub struct CountedItems {
+pub(crate) struct CountedItems {
     client: ClientId,
     items: u32,
     minute: u64,
@@ -77,7 +77,7 @@ impl Hour {
 
 /// The items of all clients in the last hour.
 #[derive(Debug, Default)]
-pub struct ClientRates(BTreeMap<ClientId, Hour>);
+pub(crate) struct ClientRates(BTreeMap<ClientId, Hour>);
 
 impl ClientRates {
     /// Reads a record of this node's audit log at the start.

@@ -47,7 +47,7 @@ impl Request {
 
 /// How a custodian continues after its decision about a request.
 #[derive(Debug)]
-pub enum Continuation {
+pub(crate) enum Continuation {
     /// Respond with these verdicts. Nothing is recorded.
     Answer(Vec<Verdict>),
     /// Record the decision, then respond with this refusal.
@@ -70,7 +70,7 @@ struct Entry {
 
 /// The requests to which a custodian has contributed, as long as they can still count as fresh.
 #[derive(Debug)]
-pub struct RecentContributions {
+pub(crate) struct RecentContributions {
     entries: BTreeMap<(PrincipalId, RequestId), Entry>,
     order: VecDeque<(PrincipalId, RequestId)>,
     remember: Millis,

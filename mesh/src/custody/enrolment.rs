@@ -51,7 +51,7 @@ const LAUNCH_SKEW: Millis = Millis::seconds(300);
 
 /// A custodian's decision about an enrolment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum EnrolmentDecision {
+pub(crate) enum EnrolmentDecision {
     /// Publish this vote, unless this custodian has already done so.
     Vote(Box<EnrolmentVote>),
     /// This custodian has already voted for exactly this, or the binding is already final.
@@ -60,7 +60,7 @@ pub enum EnrolmentDecision {
 
 /// Decides about an enrolment, based on this custodian's own replica. The reason of a refusal is the code of a
 /// [`Reason`], or empty; the audit record contains the full reason.
-pub fn decide_enrolment(
+pub(crate) fn decide_enrolment(
     memory: &CustodianMemory,
     view: &View,
     request: &Verified<EnrolmentRequest>,

@@ -89,7 +89,7 @@ pub fn is_for_client(view: &View, request: &Verified<GatewayRequest>, now: Now) 
 }
 
 /// Decides about a gateway's request, based on this custodian's own replica and request history.
-pub fn decide_gateway(
+pub(crate) fn decide_gateway(
     view: &View,
     request: &Verified<GatewayRequest>,
     hybrid: Option<&HybridPublic>,

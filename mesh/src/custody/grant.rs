@@ -37,7 +37,7 @@ use crate::state::tenant::ServedTerm;
 use crate::view::{HeldShare, Sharing, TenantView, View};
 
 /// A custodian's decision about a request for a contribution, and its audit record.
-pub type PartialDecision = (Result<PartialGrant, Refusal>, AuditRecord);
+pub(crate) type PartialDecision = (Result<PartialGrant, Refusal>, AuditRecord);
 
 /// Contributions that a custodian has decided to make.
 #[derive(Debug)]

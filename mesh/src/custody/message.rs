@@ -202,7 +202,7 @@ impl Refusal {
     }
 
     /// Writes this refusal into an audit record.
-    pub fn record_in(&self, record: &mut AuditRecord) {
+    pub(crate) fn record_in(&self, record: &mut AuditRecord) {
         record.refuse(self.cause.unwrap_or(self.code.cause()), self.reason.clone());
     }
 }
@@ -260,7 +260,7 @@ impl RefusalCode {
     }
 
     /// Returns the code for clients.
-    pub fn wire(self) -> Code {
+    pub(crate) fn wire(self) -> Code {
         match self {
             Self::Refused => Code::Refused,
             Self::DenialsDiffer | Self::NotReady => Code::QuorumUnavailable,
@@ -319,7 +319,7 @@ pub struct Prerequisites {
 
 impl Prerequisites {
     /// The maximum number of restrictions that a custodian names.
-    pub const MAX_PENDING: usize = 64;
+    pub(crate) const MAX_PENDING: usize = 64;
 }
 
 /// One step of a key generation, signed by its member.
@@ -560,7 +560,7 @@ pub struct CountedNumbers {
 
 impl CountRequest {
     /// The maximum number of approvals in a request.
-    pub const MAX_APPROVALS: usize = 8;
+    pub(crate) const MAX_APPROVALS: usize = 8;
 }
 
 /// A custodian's request for the seeds of its seat, from which it computes its shares of Tang keys: see

@@ -31,7 +31,7 @@ use crate::view::View;
 const KNOWN_AFTER: Millis = Millis::seconds(3600);
 
 /// Time for which an opening keeps its number. A copy of the machine could otherwise repeat it until the approval ends.
-pub const REPEAT_TIME: Millis = Millis::seconds(120);
+pub(crate) const REPEAT_TIME: Millis = Millis::seconds(120);
 
 /// The first bytes of an approval's id.
 type ShortId = [u8; 8];

@@ -30,7 +30,7 @@ use crate::view::{TenantView, View, releasable};
 const DAY: Millis = Millis::seconds(24 * 3600);
 
 /// Decides about a version, based on this custodian's own replica. `quote` is the result for the one in the request.
-pub fn decide_version(
+pub(crate) fn decide_version(
     view: &View,
     request: &VersionRequest,
     quote: &QuoteStatus,

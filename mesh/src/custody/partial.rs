@@ -27,8 +27,9 @@ use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Millis, Now, WallTime};
 
+pub(crate) use super::grant::PartialDecision;
+pub use super::grant::PartialGrant;
 use super::grant::{Condition, GrantRequest, grant};
-pub use super::grant::{PartialDecision, PartialGrant};
 use super::mask::MaskRequest;
 use super::message::{LeaseRequest, Prerequisites, Refusal, RefusalCode};
 use super::work::Work;
@@ -265,7 +266,7 @@ pub(super) fn hardware_of<'t>(tenant: &'t TenantView, root: &RootId) -> &'t [Ser
 }
 
 /// Returns the public keys of a root's hardware terms.
-pub fn hardware_keys(tenant: &TenantView, root: &RootId) -> Result<Vec<TermKey>, DecodeError> {
+pub(crate) fn hardware_keys(tenant: &TenantView, root: &RootId) -> Result<Vec<TermKey>, DecodeError> {
     hardware_of(tenant, root).iter().map(|served| TermKey::from_bytes(&served.term.key)).collect()
 }
 

@@ -37,7 +37,7 @@ type Signed = (WallTime, Box<[u8]>);
 
 /// The last receipts of each agent for each key and volume, the newest at the end.
 #[derive(Debug, Default)]
-pub struct Receipts {
+pub(crate) struct Receipts {
     known: BTreeMap<ReceiptScope, BTreeMap<Box<str>, Vec<Signed>>>,
 }
 
@@ -69,7 +69,7 @@ impl ReceiptConflict {
     }
 
     /// Returns the proof of two machines, if there is one.
-    pub fn fork(self) -> Option<Box<Fork>> {
+    pub(crate) fn fork(self) -> Option<Box<Fork>> {
         match self {
             Self::Fork(fork) => Some(fork),
             Self::Past => None,
@@ -90,7 +90,7 @@ impl Receipts {
     ///
     /// # Errors
     /// [`ReceiptConflict`].
-    pub fn record_next(&mut self, shown: &VerifiedReceipt, begins: WallTime) -> Result<(), ReceiptConflict> {
+    pub(crate) fn record_next(&mut self, shown: &VerifiedReceipt, begins: WallTime) -> Result<(), ReceiptConflict> {
         let of = (shown.tenant, shown.agent, shown.key);
         let known = self.known.get(&of).and_then(|volumes| volumes.get(shown.volume()));
         let known = known.into_iter().flatten().filter(|(signed, _)| *signed > begins);
@@ -127,7 +127,7 @@ impl Receipts {
     }
 
     /// Returns true if a receipt belongs to a volume that was seen before.
-    pub fn knows_volume(&self, shown: &VerifiedReceipt) -> bool {
+    pub(crate) fn knows_volume(&self, shown: &VerifiedReceipt) -> bool {
         let known = self.known.get(&(shown.tenant, shown.agent, shown.key));
         known.is_some_and(|volumes| volumes.contains_key(shown.volume()))
     }

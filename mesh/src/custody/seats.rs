@@ -75,7 +75,7 @@ impl SeatTable {
     }
 
     /// Returns the number of a custodian's seat, from 1.
-    pub fn seat_of(&self, node: &NodeId) -> Option<u8> {
+    pub(crate) fn seat_of(&self, node: &NodeId) -> Option<u8> {
         let seat = self.holders.iter().position(|holder| holder.as_ref() == Some(node))?;
         u8::try_from(seat + 1).ok()
     }

@@ -59,7 +59,7 @@ impl SeatHolder {
 }
 
 /// Decides about a custodian's request for the seeds of its seat, based on this custodian's own replica.
-pub fn decide_seeds(view: &View, request: &Verified<SeedRequest>, now: Now) -> PartialDecision {
+pub(crate) fn decide_seeds(view: &View, request: &Verified<SeedRequest>, now: Now) -> PartialDecision {
     let mut record = AuditRecord::new(AuditKind::TangSeed, Outcome::Refused, now.wall, view.me, request.request);
     record.tenant = Some(request.tenant);
     record.asker = Some(request.custodian);

@@ -33,7 +33,7 @@ pub enum Slot {
 impl Slot {
     /// Returns the slot with the share of a root's committee, given the committee's index in the root. There is none
     /// for epoch 0 until an attempt at key generation has succeeded.
-    pub fn of_share(root: RootId, index: u8, committee: &RootCommittee, epoch: u32) -> Option<Self> {
+    pub(crate) fn of_share(root: RootId, index: u8, committee: &RootCommittee, epoch: u32) -> Option<Self> {
         Some(match epoch {
             0 => Self::Made { root, committee: index, attempt: committee.attempt? },
             epoch => Self::Epoch { root, committee: index, epoch },

@@ -29,9 +29,8 @@ use keymesh_wire::reason::Reason;
 use keymesh_wire::time::Now;
 
 pub use self::claim::{ExaminedClaim, Obstacle, examine, member};
-#[doc(hidden)]
 pub use self::sightings::MAX_GAP;
-pub use self::sightings::Sightings;
+pub(crate) use self::sightings::Sightings;
 pub use self::tally::ReportTally;
 pub use self::usage::observe;
 use super::memory::CustodianMemory;
@@ -44,7 +43,7 @@ use crate::view::{View, releasable};
 
 /// A node's next step after a report.
 #[derive(Debug)]
-pub enum Reaction {
+pub(crate) enum Reaction {
     /// Send this verdict. [`Verdict::Voted`] confirms a presence, or that the custodian is ready to vote for a claim.
     Answer(Verdict),
     /// Pass these reports of need to the core, and then send the verdict.
@@ -54,7 +53,7 @@ pub enum Reaction {
 }
 
 /// Notes a report. A custodian votes for a claim only if `may_vote`, which the forwarding node sets once enough are ready.
-pub fn react(
+pub(crate) fn react(
     memory: &CustodianMemory,
     view: &View,
     report: &Verified<DiskReport>,
@@ -87,7 +86,6 @@ pub fn react(
 }
 
 /// Returns the notice in a report, if it is from an enrolled machine that is not revoked.
-#[doc(hidden)]
 pub fn format_notice(state: &TenantState, report: &DiskReport) -> Option<FormatNotice> {
     FormatNotice::of(report).filter(|_| unformatted::instance(state, &report.agent).is_some())
 }

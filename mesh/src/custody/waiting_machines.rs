@@ -55,7 +55,7 @@ impl WaitingMachines {
         }
     }
 
-    pub fn has_place(&self, applicant: Applicant, now: WallTime) -> bool {
+    pub(crate) fn has_place(&self, applicant: Applicant, now: WallTime) -> bool {
         let place = self.tenants.get(&applicant.tenant).and_then(|places| places.get(&applicant.machine));
         place.is_some_and(|(agent, asked)| *agent == applicant.agent && now < asked.plus(KEPT))
     }

@@ -33,7 +33,7 @@ use super::kind::{Kind, Proof, Trusted};
 use super::provider::{Provider, plain};
 
 /// Maximum length of the base64 text in bytes. Real documents have about 1,500.
-pub const DOCUMENT_LIMIT: usize = 16 * 1024;
+pub(crate) const DOCUMENT_LIMIT: usize = 16 * 1024;
 
 /// Maximum number of signed attributes. AWS signs four; OpenSSL adds a fifth.
 const ATTRIBUTE_LIMIT: usize = 16;

@@ -38,7 +38,7 @@ pub enum BerError {
 
 /// The result of converting one element.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transcoded<'a> {
+pub(crate) struct Transcoded<'a> {
     /// The element in DER.
     pub der: Vec<u8>,
     /// The input after the element.

@@ -25,14 +25,14 @@ use x509_cert::serial_number::SerialNumber;
 use super::tdx::TdxFileError;
 
 /// Maximum length of a certificate in bytes of DER.
-pub const CERTIFICATE_LIMIT: usize = 8 * 1024;
+pub(crate) const CERTIFICATE_LIMIT: usize = 8 * 1024;
 /// Minimum size of an RSA modulus in bits.
-pub const MIN_KEY_BITS: usize = 2048;
+pub(crate) const MIN_KEY_BITS: usize = 2048;
 /// Maximum size of an RSA modulus in bits. Verifying with larger ones takes too long for a document.
-pub const MAX_KEY_BITS: usize = 8192;
+pub(crate) const MAX_KEY_BITS: usize = 8192;
 
 /// Maximum number of certificates or keys in one file.
-pub const FILE_LIMIT: usize = 16;
+pub(crate) const FILE_LIMIT: usize = 16;
 
 pub(super) const RSA_ENCRYPTION: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.1.1");
 

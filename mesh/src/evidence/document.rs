@@ -64,39 +64,14 @@ impl AwsDocument {
         })
     }
 
-    /// Returns the twelve digits of the owning account.
-    pub fn account_id(&self) -> &str {
-        &self.account_id
-    }
-
     /// Returns the region, such as `eu-west-1`.
     pub fn region(&self) -> &str {
         &self.region
     }
 
-    /// Returns the zone, such as `eu-west-1a`.
-    pub fn availability_zone(&self) -> &str {
-        &self.availability_zone
-    }
-
-    /// Returns the machine image, `ami-…`.
-    pub fn image_id(&self) -> &str {
-        &self.image_id
-    }
-
-    /// Returns the instance id, `i-…`.
-    pub fn instance_id(&self) -> &str {
-        &self.instance_id
-    }
-
     /// Returns the machine type, such as `m7g.large`.
     pub fn instance_type(&self) -> &str {
         &self.instance_type
-    }
-
-    /// Returns the time when AWS started to launch the instance.
-    pub fn pending_time(&self) -> WallTime {
-        self.pending_time
     }
 
     /// Returns the version of the document format, such as `2017-09-30`.

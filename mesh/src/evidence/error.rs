@@ -195,7 +195,7 @@ pub enum EvidenceError {
 impl EvidenceError {
     /// Returns true if the bytes are invalid regardless of who signed them. This depends only on the bytes, so telling
     /// it to the sender reveals nothing about the tenant.
-    pub fn is_unreadable(&self) -> bool {
+    pub(crate) fn is_unreadable(&self) -> bool {
         match self {
             Self::TooLarge { .. }
             | Self::Base64

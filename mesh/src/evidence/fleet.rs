@@ -22,7 +22,7 @@ const INSTANCE_ARN: &str = "ec2_source_instance_arn";
 
 /// The claims by which a verified token names its instance.
 #[derive(Deserialize)]
-pub struct InstanceClaims {
+pub(crate) struct InstanceClaims {
     #[serde(rename = "https://sts.amazonaws.com/")]
     aws: Option<AwsClaims>,
     google: Option<gcp::Google>,
@@ -35,7 +35,7 @@ struct AwsClaims {
 
 /// The pieces of evidence of a machine in a fleet's cloud.
 #[derive(Debug)]
-pub struct FleetEvidence<'e> {
+pub(crate) struct FleetEvidence<'e> {
     pieces: &'e [Piece],
     /// The piece that covers the challenge.
     fresh: &'e Piece,

@@ -31,7 +31,7 @@ pub fn kinds() -> impl Iterator<Item = EvidenceKind> {
 }
 
 /// Returns the kind of evidence that identifies a provider's instances.
-pub fn identity_kind(provider: &str) -> Option<EvidenceKind> {
+pub(crate) fn identity_kind(provider: &str) -> Option<EvidenceKind> {
     let is_its = |kind: &&&dyn Kind| kind.provider().is_some_and(|known| known.name == provider);
     KINDS.iter().find(is_its).map(|kind| kind.kind())
 }
@@ -72,7 +72,7 @@ pub fn is_azure_intermediate(kind: EvidenceKind, certificate: &[u8]) -> bool {
 }
 
 /// Returns true for a renewed file that proves nothing unless it leads to another trusted one.
-pub fn needs_anchor(kind: EvidenceKind, file: &[u8]) -> bool {
+pub(crate) fn needs_anchor(kind: EvidenceKind, file: &[u8]) -> bool {
     kind == EvidenceKind::TdxQuote || is_azure_intermediate(kind, file)
 }
 

@@ -53,24 +53,22 @@ pub use keymesh_wire::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
 use minicbor::{Decode, Encode};
 
-pub use aws::{DOCUMENT_LIMIT, verify};
-pub use ber::BerError;
+pub use aws::verify;
 pub use binding::PARAVISOR;
-pub use certificate::{
-    CERTIFICATE_LIMIT, CertificateError, Fingerprint, MAX_KEY_BITS, MIN_KEY_BITS, PinnedCertificate,
-};
-pub use document::AwsDocument;
+pub use certificate::{CertificateError, Fingerprint, PinnedCertificate};
 pub use error::EvidenceError;
 pub use expectation::EvidenceExpectation;
 pub use facts::Facts;
 pub use keymesh_wire::token::JsonWebKey;
 pub use kind::{Edition, Trusted};
 pub use kinds::{
-    describe, identity_kind, is_azure_intermediate, is_needed, is_reencoded_renewal, is_renewal, kinds, missing,
-    needs_anchor, read_trusted,
+    describe, is_azure_intermediate, is_needed, is_reencoded_renewal, is_renewal, kinds, missing, read_trusted,
 };
+pub(crate) use kinds::{identity_kind, needs_anchor};
 pub use oidc::verified_claims;
 pub use recognise::recognise;
+#[cfg(test)]
+pub(crate) use {aws::DOCUMENT_LIMIT, certificate::CERTIFICATE_LIMIT, document::AwsDocument};
 
 use error::clip;
 use kind::Proof;
@@ -199,7 +197,7 @@ fn combine(
 ///
 /// # Errors
 /// [`EvidenceError`].
-pub fn verify_quote(
+pub(crate) fn verify_quote(
     quote: &Piece,
     instance: &str,
     roots: &EvidenceRoots,
@@ -231,7 +229,12 @@ fn expect_instance(kind: EvidenceKind, proof: &Proof, instance: &str) -> Result<
 ///
 /// The launch must be within the ticket's validity, extended by `skew` at both ends because launcher and provider have
 /// different clocks. A machine that started before the ticket was issued cannot use it.
-pub fn fits_ticket(pending: WallTime, issued: WallTime, expires: WallTime, skew: Millis) -> Result<(), TicketMismatch> {
+pub(crate) fn fits_ticket(
+    pending: WallTime,
+    issued: WallTime,
+    expires: WallTime,
+    skew: Millis,
+) -> Result<(), TicketMismatch> {
     if pending.plus(skew) < issued {
         Err(TicketMismatch::LaunchedBefore { pending, issued })
     } else if pending > expires.plus(skew) {
@@ -243,7 +246,7 @@ pub fn fits_ticket(pending: WallTime, issued: WallTime, expires: WallTime, skew:
 
 /// A launch time outside the validity of the ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum TicketMismatch {
+pub(crate) enum TicketMismatch {
     /// The instance is older than the ticket.
     #[error("the instance was launched at {}, before its ticket was issued at {}", rfc3339::format(*pending), rfc3339::format(*issued))]
     LaunchedBefore { pending: WallTime, issued: WallTime },

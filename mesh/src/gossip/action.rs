@@ -73,7 +73,7 @@ pub enum Misbehaviour {
 
 impl Misbehaviour {
     /// Returns true for what no honest node sends.
-    pub fn is_bad_message(&self) -> bool {
+    pub(crate) fn is_bad_message(&self) -> bool {
         match self {
             Self::Garbage(_) | Self::Ranges { .. } | Self::NoStatement(_) | Self::Flood(_) | Self::Diverged { .. } => {
                 true

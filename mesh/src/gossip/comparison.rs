@@ -115,6 +115,6 @@ impl Comparison {
 }
 
 /// Returns true if a frame belongs to the protocol for comparing buckets, which has its own channel.
-pub fn is_comparison(frame: &[u8]) -> bool {
+pub(crate) fn is_comparison(frame: &[u8]) -> bool {
     frame.first() == Some(&VERSION)
 }

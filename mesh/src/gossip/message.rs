@@ -14,7 +14,7 @@ pub const VERSION: u8 = 1;
 /// The maximum number of entries in a list of one message, except for salted ids.
 pub const LIST: usize = 4096;
 /// The maximum number of salted ids in one message.
-pub const LACKING: usize = 16 * 1024;
+pub(crate) const LACKING: usize = 16 * 1024;
 
 /// A summary of one document on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

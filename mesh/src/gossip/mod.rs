@@ -45,6 +45,8 @@ mod tail;
 #[cfg(test)]
 mod tests;
 
+#[cfg(test)]
+pub(crate) use message::{FrameError, LACKING};
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, PrincipalId, StatementId};
@@ -52,12 +54,16 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{BootTime, Millis};
 use rand_core::CryptoRng;
 
-pub use action::{Action, Flood, Misbehaviour};
-pub use comparison::{Comparison, greeting, is_comparison};
-pub use inventory::{Inventory, NeededBy};
+pub(crate) use action::Flood;
+pub use action::{Action, Misbehaviour};
+pub(crate) use comparison::is_comparison;
+pub use comparison::{Comparison, greeting};
+pub use inventory::Inventory;
+pub(crate) use inventory::NeededBy;
 pub use limits::GossipLimits;
-pub use message::{DocumentSummary, FrameError, LACKING, LIST, Message, SaltedId, Summary, VERSION};
-pub use peer::{Digests, PeerLag};
+pub use message::{DocumentSummary, LIST, Message, SaltedId, Summary, VERSION};
+pub use peer::Digests;
+pub(crate) use peer::PeerLag;
 
 use active_syncs::ActiveSyncs;
 use fetch_queue::FetchQueue;
@@ -281,19 +287,19 @@ impl Gossip {
     }
 
     /// Returns the documents that one of these peers holds and expects this node to hold, although it does not.
-    pub fn offered(&self, peers: &[NodeId]) -> BTreeSet<DocumentId> {
+    pub(crate) fn offered(&self, peers: &[NodeId]) -> BTreeSet<DocumentId> {
         let offered = peers.iter().filter_map(|peer| self.peers.get(peer)).flat_map(|peer| peer.offered.keys());
         offered.copied().collect()
     }
 
     /// Returns the peers that hold a document and expect this node to hold it, although it does not.
-    pub fn offering(&self, document: &DocumentId) -> Vec<NodeId> {
+    pub(crate) fn offering(&self, document: &DocumentId) -> Vec<NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.offered.contains_key(document)).map(|(id, _)| *id).collect()
     }
 
     /// Handles a ciphertext that the replica has stored. It is pushed if it was submitted here after the statement that
     /// names it (`from` is None). If it came from a peer, only the requests for it end.
-    pub fn blob_inserted(
+    pub(crate) fn blob_inserted(
         &mut self,
         document: DocumentId,
         hash: BlobHash,
@@ -353,7 +359,7 @@ impl Gossip {
     }
 
     /// Counts a client's statement that the replica refused.
-    pub fn count_refusal(&mut self, document: DocumentId, author: PrincipalId) {
+    pub(crate) fn count_refusal(&mut self, document: DocumentId, author: PrincipalId) {
         self.refused.count(document, author);
     }
 
@@ -363,12 +369,12 @@ impl Gossip {
     }
 
     /// Returns the numbers of statements that were refused since the last call, by document and author.
-    pub fn take_refusals(&mut self) -> BTreeMap<(DocumentId, PrincipalId), u64> {
+    pub(crate) fn take_refusals(&mut self) -> BTreeMap<(DocumentId, PrincipalId), u64> {
         self.refused.take_counts()
     }
 
     /// Returns a peer's progress with a document, if it has sent a summary.
-    pub fn peer_lag(&self, peer: &NodeId, document: &DocumentId) -> Option<PeerLag> {
+    pub(crate) fn peer_lag(&self, peer: &NodeId, document: &DocumentId) -> Option<PeerLag> {
         let lag = self.peers.get(peer)?.lag.get(document)?;
         Some(PeerLag {
             summary: lag.summary,

@@ -23,7 +23,7 @@ pub enum Digests {
 
 /// A peer's progress with a document, for operators.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PeerLag {
+pub(crate) struct PeerLag {
     /// The last summary that it sent.
     pub summary: Summary,
     /// The kind of digests in that summary.

@@ -193,7 +193,7 @@ impl Ceremony {
     }
 
     /// Returns true if this member has attested the outcome, because every member has its share on disk.
-    pub fn has_attested(&self) -> bool {
+    pub(crate) fn has_attested(&self) -> bool {
         self.attested
     }
 
@@ -325,7 +325,7 @@ impl CeremonyPlan {
 }
 
 /// Ceremonies in progress, by root and committee.
-pub type Ceremonies = BTreeMap<(RootId, u8), Ceremony>;
+pub(crate) type Ceremonies = BTreeMap<(RootId, u8), Ceremony>;
 
 #[cfg(test)]
 mod tests {

@@ -43,7 +43,7 @@ use crate::state::tenant::ServedTerm;
 use crate::view::{GenerationSecret, Lease, LeaseTarget, Sharing, View, newest_sufficient};
 
 /// Time after which an unanswered request is dropped and replaced by a new one.
-pub const ASK_TIMEOUT: Millis = Millis(800);
+pub(crate) const ASK_TIMEOUT: Millis = Millis(800);
 
 /// The origin of a partial: committee, epoch, custodian. Hardware terms are numbered after the committees.
 type Origin = (u8, u32, NodeId);
@@ -58,7 +58,7 @@ struct NeededTerm {
 
 /// A request in progress.
 #[derive(Debug)]
-pub struct PendingLeaseRequest {
+pub(crate) struct PendingLeaseRequest {
     tenant: TenantId,
     wanted: GenerationRef,
     root: RootId,
@@ -173,12 +173,12 @@ impl PendingLeaseRequest {
     }
 
     /// Returns true if the request has timed out.
-    pub fn is_overdue(&self, now: BootTime) -> bool {
+    pub(crate) fn is_overdue(&self, now: BootTime) -> bool {
         now >= self.overdue_at()
     }
 
     /// Returns the time at which the request times out.
-    pub fn overdue_at(&self) -> BootTime {
+    pub(crate) fn overdue_at(&self) -> BootTime {
         self.asked.boot.plus(ASK_TIMEOUT)
     }
 
@@ -228,7 +228,7 @@ impl PendingLeaseRequest {
     }
 
     /// Uses the waiting contributions whose prerequisites this node now knows.
-    pub fn use_known(&mut self, knows: impl Fn(&Prerequisites) -> bool) -> Progress {
+    pub(crate) fn use_known(&mut self, knows: impl Fn(&Prerequisites) -> bool) -> Progress {
         let (known, waiting): (BTreeMap<_, _>, BTreeMap<_, _>) =
             std::mem::take(&mut self.waiting).into_iter().partition(|(_, (named, _))| knows(named));
         self.waiting = waiting;
@@ -318,7 +318,7 @@ fn without_secret(error: &CombineError) -> Progress {
 }
 
 /// Returns true if this node has the capsule of a generation, and it is not one for this generation and its root.
-pub fn has_false_capsule(view: &View, tenant: &TenantId, wanted: &GenerationRef) -> bool {
+pub(crate) fn has_false_capsule(view: &View, tenant: &TenantId, wanted: &GenerationRef) -> bool {
     let Some(held) = view.tenant(tenant) else { return false };
     let Some(keyring) = held.tenant().keyrings.get(&wanted.keyring) else { return false };
     let (Some(known), Some(root)) = (keyring.generation(wanted), keyring.root_of(wanted)) else { return false };

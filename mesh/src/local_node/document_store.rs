@@ -24,7 +24,7 @@ use crate::state::{Document, DocumentState, MeshState};
 
 /// The documents and ciphertexts of a node.
 #[derive(Debug)]
-pub struct DocumentStore {
+pub(crate) struct DocumentStore {
     me: NodeId,
     mesh: MeshId,
     documents: BTreeMap<DocumentId, Document>,
@@ -56,7 +56,7 @@ pub struct DocumentStore {
 
 /// The result of inserting a statement.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum InsertOutcome {
+pub(crate) enum InsertOutcome {
     /// It has been inserted.
     New,
     /// It was already held.
@@ -105,12 +105,12 @@ impl DocumentStore {
     }
 
     /// Returns the archive of a document, if this node has one.
-    pub fn archive_of(&self, document: DocumentId) -> Option<DocumentArchive> {
+    pub(crate) fn archive_of(&self, document: DocumentId) -> Option<DocumentArchive> {
         Some(DocumentArchive::new(document, self.archive.clone()?, self.cold_store.clone()?))
     }
 
     /// Frees the memory of what earlier steps added, because it is on disk now.
-    pub fn on_durable(&mut self) {
+    pub(crate) fn on_durable(&mut self) {
         for (document, hash) in std::mem::take(&mut self.unwritten) {
             if let Some(blobs) = self.blobs.get_mut(&document) {
                 blobs.written(&hash);
@@ -261,7 +261,7 @@ impl DocumentStore {
     }
 
     /// Adds a ciphertext that a document needs. Returns true if it was needed and new.
-    pub fn insert_wanted_blob(&mut self, document: DocumentId, hash: BlobHash, bytes: Arc<[u8]>) -> bool {
+    pub(crate) fn insert_wanted_blob(&mut self, document: DocumentId, hash: BlobHash, bytes: Arc<[u8]>) -> bool {
         let is_held = self.blobs.get(&document).is_some_and(|blobs| blobs.contains_key(&hash));
         if is_held || !self.wants_blob(&document, &hash) {
             return false;
@@ -271,7 +271,7 @@ impl DocumentStore {
     }
 
     /// Adds a ciphertext without checking whether it is needed, for example from this node's own disk.
-    pub fn insert_blob(&mut self, document: DocumentId, hash: BlobHash, bytes: Arc<[u8]>) {
+    pub(crate) fn insert_blob(&mut self, document: DocumentId, hash: BlobHash, bytes: Arc<[u8]>) {
         if let Some(held) = self.documents.get(&document) {
             self.accounts.add_ciphertext(held, &hash, bytes.len());
         }
@@ -285,7 +285,7 @@ impl DocumentStore {
     }
 
     /// Records that a ciphertext can no longer be read, so it counts as missing.
-    pub fn lose_blob(&mut self, document: DocumentId, hash: BlobHash) {
+    pub(crate) fn lose_blob(&mut self, document: DocumentId, hash: BlobHash) {
         if self.has_blob(&document, &hash) {
             self.blobs_mut(document).remove(&hash);
             self.damaged.insert((document, hash));
@@ -297,7 +297,7 @@ impl DocumentStore {
 
     /// Removes ciphertexts and returns those that were present or damaged. Earlier views still contain them, so the document
     /// counts as changed.
-    pub fn erase_blobs(&mut self, document: &DocumentId, gone: &BTreeSet<BlobHash>) -> Vec<BlobHash> {
+    pub(crate) fn erase_blobs(&mut self, document: &DocumentId, gone: &BTreeSet<BlobHash>) -> Vec<BlobHash> {
         let Some(blobs) = self.blobs.get_mut(document) else { return Vec::new() };
         let is_here = |hash: &BlobHash| self.damaged.remove(&(*document, *hash)) || blobs.contains_key(hash);
         let here: Vec<BlobHash> = gone.iter().copied().filter(is_here).collect();
@@ -394,7 +394,7 @@ impl DocumentStore {
     }
 
     /// Returns a document's ciphertexts.
-    pub fn blobs_of(&self, id: &DocumentId) -> Ciphertexts {
+    pub(crate) fn blobs_of(&self, id: &DocumentId) -> Ciphertexts {
         let mut blobs = self.blobs.get(id).cloned().unwrap_or_default();
         blobs.lacking = self.missing_of_keys(id).cloned().unwrap_or_default();
         blobs.revocable = self.revocable.get(id).cloned().unwrap_or_default();
@@ -426,7 +426,7 @@ impl DocumentStore {
     }
 
     /// Lets a document follow these restores and no others, because an operator authenticated them.
-    pub fn follow_restores(&mut self, document: DocumentId, restores: &[StatementId]) {
+    pub(crate) fn follow_restores(&mut self, document: DocumentId, restores: &[StatementId]) {
         if let Some(held) = self.documents.get_mut(&document).filter(|held| !held.follows(restores)) {
             held.choose_chain_again(restores);
             self.changed.insert(document);
@@ -434,7 +434,7 @@ impl DocumentStore {
     }
 
     /// Returns the blocks and restores that a document followed since the last call.
-    pub fn new_links(&mut self, document: &DocumentId) -> Vec<ChainLink> {
+    pub(crate) fn new_links(&mut self, document: &DocumentId) -> Vec<ChainLink> {
         self.documents.get_mut(document).map(Document::take_new_links).unwrap_or_default()
     }
 }

@@ -49,7 +49,7 @@ use views::Views;
 pub use accounts::{Limit, LimitStatus, TenantLimits};
 pub(crate) use accuse::Culprit;
 pub use config::{ReplicaConfig, Rises, TenantCreators};
-pub use document_store::{DocumentStore, InsertOutcome};
+pub(crate) use document_store::{DocumentStore, InsertOutcome};
 
 /// The maximum number of warnings about one peer's custody messages within [`WARNING_WINDOW`]. Each is a line in a log,
 /// and a peer can send thousands of messages per second.

@@ -45,7 +45,7 @@ impl RecoveryPlan {
     }
 
     /// Returns true if the custodian at this place of the committee is to get a secret.
-    pub fn gives(&self, custodian: usize, edition: &BlobHash, set: u8) -> bool {
+    pub(crate) fn gives(&self, custodian: usize, edition: &BlobHash, set: u8) -> bool {
         let sets = self.0.iter().find(|(id, _)| id == edition).and_then(|(_, sets)| sets.get(custodian));
         sets.is_some_and(|sets| has(*sets, set))
     }
@@ -68,7 +68,7 @@ pub fn custodian_with_other_secrets(document: &Document, reshare: &Reshare) -> O
 }
 
 /// Returns what a holder's shares for a new custodian are bound to.
-pub fn shares_info(change: &StatementId, holder: u8, custodian: &NodeId) -> Vec<u8> {
+pub(crate) fn shares_info(change: &StatementId, holder: u8, custodian: &NodeId) -> Vec<u8> {
     codec::encode(&("keymesh set shares v1", change, holder, custodian))
 }
 

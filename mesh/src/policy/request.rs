@@ -89,7 +89,7 @@ impl PolicyRequest<'_> {
 
 /// Facts that can differ between two requests of one instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct RequestFacts {
+pub(crate) struct RequestFacts {
     /// Number of people who approved that the instance gets the key.
     pub approvals: usize,
     /// Seconds since its launch, if known.
@@ -121,7 +121,7 @@ impl Subject {
     }
 
     /// Returns the instance as the gateway of a registered client. `instance` is its id.
-    pub fn as_gateway_of(&self, client: &str, instance: &str) -> Self {
+    pub(crate) fn as_gateway_of(&self, client: &str, instance: &str) -> Self {
         let pairs = [("client", client), ("gateway", instance)]
             .map(|(name, value)| (name.to_owned(), RestrictedExpression::new_string(value.to_owned())));
         let about_client = Context::from_pairs(pairs).expect("literals make a context");
@@ -131,7 +131,7 @@ impl Subject {
     }
 
     /// Returns the instance with the facts of one request.
-    pub fn with_request_facts(&self, asking: RequestFacts) -> Self {
+    pub(crate) fn with_request_facts(&self, asking: RequestFacts) -> Self {
         Self { uid: self.uid.clone(), context: with_request_facts(&self.facts, asking), facts: self.facts.clone() }
     }
 }

@@ -17,7 +17,7 @@ use super::scan::scan;
 use super::schema::{ATTRIBUTES, VALIDATORS};
 
 /// Maximum number of policies in one text.
-pub const MAX_POLICIES: usize = 256;
+pub(crate) const MAX_POLICIES: usize = 256;
 
 /// Stack for parsing and validating, in bytes: several times what the deepest text within these bounds needs in a debug
 /// build. It is guaranteed because the validator gives up when its stack runs low, and whether a text is valid must not
@@ -91,7 +91,7 @@ impl Policy {
     }
 
     /// Returns the parse error if this is a placeholder for an unreadable text.
-    pub fn unreadable_because(&self) -> Option<&PolicyError> {
+    pub(crate) fn unreadable_because(&self) -> Option<&PolicyError> {
         self.unreadable.as_ref()
     }
 

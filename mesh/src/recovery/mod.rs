@@ -34,9 +34,10 @@ use crate::state::{Document, TenantState};
 use crate::step::Context;
 
 pub use answer::{AnswerError, AnswerPart, DrillResult, HolderAnswer, WrongAnswer, dealers};
-pub use call::{CallError, RecoveryCall, VerifiedCall};
-pub use request::{CommitteeDeals, HolderRequest, HolderTask, NotDealt, RequestError, choose_deals};
-pub use set_secrets::{SetAnswer, SetRecovery, SetTask};
+pub(crate) use call::CallError;
+pub use call::{RecoveryCall, VerifiedCall};
+pub use request::{HolderRequest, HolderTask, NotDealt, RequestError, choose_deals};
+pub(crate) use set_secrets::{SetAnswer, SetTask};
 
 /// Returns each holder's name with the fingerprint of its card. There is none if the proposal lacks the card, or if shares would
 /// be dealt to a key that is not on it.
@@ -75,7 +76,7 @@ pub enum HolderSetError {
 ///
 /// # Errors
 /// [`HolderSetError`].
-pub fn holder_change(
+pub(crate) fn holder_change(
     (mesh, tenant): (MeshId, TenantId),
     set: StatementId,
     holders: &HolderSet,

@@ -10,6 +10,6 @@ pub struct CountedApprovals {
 }
 
 /// Returns the id of an opening: the link of the agent's receipt, or the hash of the request's id if there is none.
-pub fn opening_id(request: RequestId, receipt: Option<BlobHash>) -> BlobHash {
+pub(crate) fn opening_id(request: RequestId, receipt: Option<BlobHash>) -> BlobHash {
     receipt.unwrap_or_else(|| BlobHash::of(request.as_bytes()))
 }

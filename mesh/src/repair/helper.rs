@@ -13,7 +13,7 @@ use super::target::{RepairTarget, delta_info, sigma_info};
 use crate::custody::message::{RepairContent, RepairMessage};
 
 #[derive(Debug)]
-pub struct Helper<'a> {
+pub(crate) struct Helper<'a> {
     pub target: &'a RepairTarget,
     /// The member whose share is missing.
     pub member: NodeId,
@@ -23,7 +23,7 @@ pub struct Helper<'a> {
 
 /// The result of a helper's last step.
 #[derive(Debug)]
-pub enum HelperResult {
+pub(crate) enum HelperResult {
     /// A summand of the member's share, sealed to it. Send it after it is on record.
     Sigma(Vec<ByteVec>),
     /// The contribution of this helper is invalid.
@@ -32,7 +32,7 @@ pub enum HelperResult {
 
 impl Helper<'_> {
     /// Offers help.
-    pub fn willing(&self) -> Vec<ByteVec> {
+    pub(crate) fn willing(&self) -> Vec<ByteVec> {
         vec![self.envelope(RepairContent::Willing)]
     }
 

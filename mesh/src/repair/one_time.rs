@@ -121,7 +121,7 @@ struct Kept {
 
 /// A helper's one-time keys, one for each member that it helps.
 #[derive(Debug, Default)]
-pub struct HelperKeys(BTreeMap<(EpochRef, NodeId), Kept>);
+pub(crate) struct HelperKeys(BTreeMap<(EpochRef, NodeId), Kept>);
 
 impl HelperKeys {
     /// Returns this helper's signed key for an attempt, and makes one if necessary. `member` is the key that the member
@@ -156,7 +156,7 @@ impl HelperKeys {
     }
 
     /// Erases the keys of attempts that are over.
-    pub fn forget_old(&mut self, now: BootTime) {
+    pub(crate) fn forget_old(&mut self, now: BootTime) {
         self.0.retain(|_, kept| now.since(kept.since) < KEY_LIFETIME);
     }
 

@@ -82,7 +82,7 @@ struct Help {
 }
 
 /// The member's part in the repair of its share.
-pub struct RepairSession {
+pub(crate) struct RepairSession {
     target: RepairTarget,
     me: NodeId,
     attempt: RequestId,

@@ -13,7 +13,7 @@ use crate::custody::message::{RepairContent, RepairMessage};
 
 /// The epoch whose share is repaired.
 #[derive(Debug, Clone)]
-pub struct RepairTarget {
+pub(crate) struct RepairTarget {
     pub mesh: MeshId,
     pub tenant: TenantId,
     pub sharing: EpochRef,

@@ -49,10 +49,10 @@ use blocks::Blocks;
 use erasure::Erasures;
 use witness::Witness;
 
-pub use crate::local_node::{
-    DocumentStore, InsertOutcome, Limit, LimitStatus, ReplicaConfig, Rises, TenantCreators, TenantLimits,
-};
-pub use crate::step::{Batch, Cause, Channel, Durable, Effect, Input, PendingEffects, ReplyTo, Step, Write};
+#[cfg(test)]
+pub(crate) use crate::local_node::DocumentStore;
+pub use crate::local_node::{Limit, LimitStatus, ReplicaConfig, Rises, TenantCreators, TenantLimits};
+pub use crate::step::{Batch, Channel, Durable, Effect, Input, ReplyTo, Step, Write};
 pub use restore::{RestoreError, Stored};
 
 /// The recipient of a reply, and the result.

@@ -15,7 +15,7 @@ use crate::state::tenant::Admin;
 
 /// One node's view of an epoch that is in progress, or that is complete but whose share it has not computed yet.
 #[derive(Debug)]
-pub struct EpochContext<'a> {
+pub(crate) struct EpochContext<'a> {
     pub mesh: MeshId,
     pub tenant: TenantId,
     pub me: NodeId,
@@ -102,7 +102,7 @@ impl EpochContext<'_> {
 }
 
 /// Returns the context that keys and deals for a proposal of an epoch are bound to.
-pub fn session_context(mesh: MeshId, tenant: TenantId, sharing: EpochRef, change: StatementId) -> Vec<u8> {
+pub(crate) fn session_context(mesh: MeshId, tenant: TenantId, sharing: EpochRef, change: StatementId) -> Vec<u8> {
     let EpochRef { root, committee, epoch } = sharing;
     codec::encode(&("keymesh sharing v1", mesh, tenant, root, committee, epoch, change))
 }

@@ -35,7 +35,7 @@ use crate::state::{Document, TenantState};
 pub const MIN_AGE: Millis = Millis::seconds(24 * 3600);
 /// Maximum time for which a reshare that waits for endorsements blocks custodians' requests for its epoch. The limit
 /// prevents a single admin from postponing refreshes indefinitely.
-pub const DECIDING: Millis = Millis::seconds(24 * 3600);
+pub(crate) const DECIDING: Millis = Millis::seconds(24 * 3600);
 
 /// The reason why custodians do not act on a request for the next epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl EpochRequests {
 
     /// Returns true if a custodian has no reason to request a refresh: there is already one of its kind or better, or
     /// the admins are deciding. Requests that can never succeed do not count.
-    pub fn is_asked_for(&self) -> bool {
+    pub(crate) fn is_asked_for(&self) -> bool {
         let waits = |why: &PostponedBecause| {
             matches!(why, PostponedBecause::TooYoung { .. } | PostponedBecause::Deciding { .. })
         };
@@ -146,7 +146,7 @@ impl EpochRequests {
 }
 
 /// Returns the minimum age of shares for a custodian's request, if this node refreshes them `after` some time.
-pub fn least_age(after: Option<Millis>) -> Millis {
+pub(crate) fn least_age(after: Option<Millis>) -> Millis {
     after.map_or(MIN_AGE, |after| Millis(after.0 / 2).min(MIN_AGE))
 }
 
@@ -162,7 +162,7 @@ pub fn unconfirmed_members(tenant: &TenantState, committee: &RootCommittee) -> B
 }
 
 /// Returns true if the custodians of the current epoch may erase their shares of earlier ones.
-pub fn may_erase(tenant: &TenantState, committee: &RootCommittee) -> bool {
+pub(crate) fn may_erase(tenant: &TenantState, committee: &RootCommittee) -> bool {
     let enough = committee.holders.len() >= committee.spec.quorum().to_open_safely();
     enough && unconfirmed_members(tenant, committee).is_empty()
 }

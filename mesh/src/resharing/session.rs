@@ -58,7 +58,7 @@ const MAX_PROPOSALS: usize = 4;
 
 /// An action of a node while an epoch is created.
 #[derive(Debug)]
-pub enum EpochAction {
+pub(crate) enum EpochAction {
     /// Publishes this statement.
     Publish(EpochMessage),
     /// Stores a one-time key for a proposal, before any later action.
@@ -68,7 +68,7 @@ pub enum EpochAction {
 }
 
 /// One node's part in creating one epoch: cached results and its ballot timer.
-pub struct ResharingSession {
+pub(crate) struct ResharingSession {
     old: RootPublic<Ristretto>,
     /// The proposal that it carries out, if recovery holders deal.
     recovery: Option<StatementId>,
@@ -145,7 +145,7 @@ impl ResharingSession {
     /// ([`in_progress_since`](crate::state::epochs::EpochLog::in_progress_since)). Otherwise a request that is
     /// backdated or postdated by years would permanently leave this node in a ballot of its own. The node stays where
     /// it or enough others voted, and where the difference may be due to clocks.
-    pub fn align(&mut self, since: Option<WallTime>, votes: &Agreement<NodeId, BlobHash>, me: NodeId, now: Now) {
+    pub(crate) fn align(&mut self, since: Option<WallTime>, votes: &Agreement<NodeId, BlobHash>, me: NodeId, now: Now) {
         let Some(since) = since.filter(|since| self.aligned != Some(*since)) else { return };
         self.aligned = Some(since);
         let timer = BallotTimer::after(Millis(now.wall.0.saturating_sub(since.0)), now.boot);
@@ -168,7 +168,7 @@ impl ResharingSession {
     }
 
     /// Returns true if the wake-up time has come.
-    pub fn is_due(&self, now: BootTime) -> bool {
+    pub(crate) fn is_due(&self, now: BootTime) -> bool {
         self.wake.is_some_and(|wake| now >= wake)
     }
 
@@ -178,6 +178,7 @@ impl ResharingSession {
         offers.into_iter().chain(spare).filter(|at| *at > now).chain([self.timer.ends()]).min().unwrap_or(now)
     }
 
+    #[cfg(test)]
     pub fn ballot(&self) -> Ballot {
         self.timer.ballot()
     }
@@ -201,7 +202,7 @@ impl ResharingSession {
     }
 
     /// Computes this node's share of an epoch with a certificate.
-    pub fn compute_share(
+    pub(crate) fn compute_share(
         &mut self,
         context: &EpochContext<'_>,
         transcript: &Transcript,
@@ -263,7 +264,7 @@ impl ResharingSession {
     }
 
     /// Returns the public half of the new epoch with these bytes, if this node has computed it.
-    pub fn public_half(&self, public: &[u8]) -> Option<RootPublic<Ristretto>> {
+    pub(crate) fn public_half(&self, public: &[u8]) -> Option<RootPublic<Ristretto>> {
         let made = self.sound.values().find(|made| made.public.to_bytes() == public);
         made.map(|made| made.public.clone())
     }

@@ -35,7 +35,7 @@ pub fn assemble_by(trusted_nodes: Vec<NodeId>, statements: Vec<CheckedStatement>
 }
 
 /// Like [`assemble_by`], for a node that remembers this chain of blocks and restores.
-pub fn assemble_on(
+pub(crate) fn assemble_on(
     chain: &[ChainLink],
     trusted_nodes: Vec<NodeId>,
     mut statements: Vec<CheckedStatement>,

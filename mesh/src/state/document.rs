@@ -144,7 +144,7 @@ impl Document {
 
     /// Returns true if an operator authenticated a first block that is not here yet. This node then must not vote for
     /// another one.
-    pub fn awaits_first_block(&self) -> bool {
+    pub(crate) fn awaits_first_block(&self) -> bool {
         self.blocks().trust().pinned.is_some_and(|pinned| !self.graph.contains(&pinned))
     }
 
@@ -160,7 +160,7 @@ impl Document {
     }
 
     /// Returns true if the document follows other restores than most of the nodes that this one trusts.
-    pub fn follows_other_restores(&self) -> bool {
+    pub(crate) fn follows_other_restores(&self) -> bool {
         self.authority().follows_other_restores()
     }
 
@@ -176,7 +176,7 @@ impl Document {
 
     /// Lets the document leave the chain that it followed, and choose among all blocks and restores again. Of the restores, it
     /// prefers these. This takes effect at the next [`Document::refold`].
-    pub fn choose_chain_again(&mut self, restores: &[StatementId]) {
+    pub(crate) fn choose_chain_again(&mut self, restores: &[StatementId]) {
         self.recall_all();
         self.judgement.forget_chain(restores.iter().copied().collect());
         (self.stale, self.is_misled) = (true, true);
@@ -188,12 +188,12 @@ impl Document {
     }
 
     /// Returns the blocks and restores that the document followed since the last call, which this node must remember.
-    pub fn take_new_links(&mut self) -> Vec<ChainLink> {
+    pub(crate) fn take_new_links(&mut self) -> Vec<ChainLink> {
         self.judgement.take_new_links()
     }
 
     /// Returns true if the document was restored on other nodes than this one.
-    pub fn has_replaced(&self, node: &NodeId) -> bool {
+    pub(crate) fn has_replaced(&self, node: &NodeId) -> bool {
         self.blocks().restores().left_behind().contains(node)
     }
 
@@ -226,13 +226,13 @@ impl Document {
 
     /// Returns the operators of the mesh after the last blocks that changed them or the roster, oldest first, each with the
     /// statements by which voters confirmed them.
-    pub fn operator_lists(&self) -> impl Iterator<Item = (OperatorList, Vec<StatementId>)> {
+    pub(crate) fn operator_lists(&self) -> impl Iterator<Item = (OperatorList, Vec<StatementId>)> {
         let rosters = self.blocks().rosters();
         rosters.operators().map(move |change| (change.to_list(&self.graph), rosters.confirmations_of_operators(change)))
     }
 
     /// Returns the statements by which operators replaced nodes of the mesh without their votes, with their endorsements.
-    pub fn replacements_of_nodes(&self) -> Vec<StatementId> {
+    pub(crate) fn replacements_of_nodes(&self) -> Vec<StatementId> {
         let decisions = self.authority().replacements_of_nodes();
         decisions.into_iter().map(|index| self.graph.entries()[index].statement.id()).collect()
     }
@@ -278,7 +278,7 @@ impl Document {
     }
 
     /// Returns true if the proposal of a block has all these statements among its ancestors.
-    pub fn contains_all(&self, proposal: &StatementId, statements: &[StatementId]) -> bool {
+    pub(crate) fn contains_all(&self, proposal: &StatementId, statements: &[StatementId]) -> bool {
         let Some(proposal) = self.graph.index(proposal).filter(|_| !statements.is_empty()) else {
             return statements.is_empty();
         };
@@ -287,7 +287,7 @@ impl Document {
     }
 
     /// Returns true if a block with this proposal would make statements final that are not about blocks.
-    pub fn adds_to_blocks(&self, proposal: &StatementId) -> bool {
+    pub(crate) fn adds_to_blocks(&self, proposal: &StatementId) -> bool {
         let Some(proposal) = self.graph.index(proposal) else { return false };
         let past = self.graph.ancestors(proposal);
         self.authority().open().into_iter().any(|index| {
@@ -308,7 +308,7 @@ impl Document {
     }
 
     /// Frees the envelope of a statement that is on disk; see [`Graph::forget_envelope`].
-    pub fn forget_envelope(&mut self, id: &StatementId) {
+    pub(crate) fn forget_envelope(&mut self, id: &StatementId) {
         self.graph.forget_envelope(id);
     }
 
@@ -531,7 +531,7 @@ impl Document {
 
     /// Returns everyone who has or had a right in this document: founders, admins, nodes and holders of roles. The
     /// rights of an author follow from the statement's ancestors, so a statement by anyone else cannot be valid.
-    pub fn known_principals(&self) -> BTreeSet<PrincipalId> {
+    pub(crate) fn known_principals(&self) -> BTreeSet<PrincipalId> {
         let holding = self.graph.frame().iter().filter(|index| self.judgement.is_valid(**index));
         holding
             .filter_map(|index| self.graph.entries()[*index].statement.body())

@@ -49,7 +49,7 @@ pub struct EarlierLosses {
 }
 
 /// The author of a statement, the statement that it refers to, and its content.
-pub type EpochRecord<'g> = (NodeId, StatementId, &'g [u8]);
+pub(crate) type EpochRecord<'g> = (NodeId, StatementId, &'g [u8]);
 
 /// The statements about one epoch.
 #[derive(Debug, Clone, Default)]
@@ -210,13 +210,13 @@ impl<'g> EpochLog<'g> {
 
     /// Returns the latest time of a commit that is not after `now`. Without this limit, a commit with a time in the
     /// future would make the sharing look new indefinitely.
-    pub fn committed_by(&self, now: WallTime) -> Option<WallTime> {
+    pub(crate) fn committed_by(&self, now: WallTime) -> Option<WallTime> {
         self.commit_times.iter().filter(|time| **time <= now).max().copied()
     }
 
     /// Returns the time by which more than f custodians of the previous epoch `before` had made a statement about this
     /// one, by their clocks. At least one of them is honest, so no single false time moves the result far.
-    pub fn in_progress_since(&self, before: &CommitteeSpec) -> Option<WallTime> {
+    pub(crate) fn in_progress_since(&self, before: &CommitteeSpec) -> Option<WallTime> {
         let mut times: Vec<WallTime> =
             before.members.iter().filter_map(|member| self.first_times.get(member)).copied().collect();
         times.sort_unstable();
@@ -305,7 +305,7 @@ impl<'g> EpochLog<'g> {
 
 /// The epochs of one committee: the current one and those that are still in use.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommitteeEpochs {
+pub(crate) struct CommitteeEpochs {
     /// The current epoch.
     pub epoch: u32,
     pub spec: CommitteeSpec,

@@ -26,12 +26,12 @@ use smallvec::SmallVec;
 
 use crate::archive::DocumentArchive;
 use crate::buckets::{self, BucketHash};
-pub use ancestor_set::AncestorSet;
+pub(crate) use ancestor_set::AncestorSet;
 pub(in crate::state) use archiving::GraphCheckpoint;
 use aside::Aside;
 use entries::Marks;
 pub use entries::{Entries, Entry};
-pub use pivotal_ancestors::PivotalAncestors;
+pub(crate) use pivotal_ancestors::PivotalAncestors;
 
 /// A statement's position in the order of insertion.
 pub type Index = usize;
@@ -276,7 +276,7 @@ impl Graph {
     }
 
     /// Frees the envelope of a statement that is on disk, if it is of a kind of which there can be millions.
-    pub fn forget_envelope(&mut self, id: &StatementId) {
+    pub(crate) fn forget_envelope(&mut self, id: &StatementId) {
         if let Some(entry) = self.by_id.get(id).and_then(|index| self.entries.resident_mut(*index as Index))
             && entry.statement.signed_body().is_some_and(Body::is_about_one_object)
         {
@@ -394,7 +394,7 @@ impl Graph {
     }
 
     /// Adds all ancestors of a statement to `seen`.
-    pub fn add_past(&self, index: Index, seen: &mut AncestorSet) {
+    pub(crate) fn add_past(&self, index: Index, seen: &mut AncestorSet) {
         let entry = self.entries.links(index);
         if entry.covers {
             return self.aside.fill(index, seen);
@@ -414,7 +414,7 @@ impl Graph {
     }
 
     /// Returns the memory for the pivotal ancestors of a new statement, in bytes, if its author chooses parents to waste it.
-    pub fn ancestry_bytes(&self) -> usize {
+    pub(crate) fn ancestry_bytes(&self) -> usize {
         self.columns as usize / 8
     }
 

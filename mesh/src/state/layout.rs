@@ -50,7 +50,7 @@ pub fn providers_that_open_alone<'p>(
 }
 
 /// Returns the providers that must not be able to open a root alone.
-pub fn restricted_providers<'p>(
+pub(crate) fn restricted_providers<'p>(
     placed: &'p BTreeMap<NodeId, Placement>,
     accepted: &BTreeSet<String>,
 ) -> BTreeSet<&'p str> {
@@ -59,7 +59,7 @@ pub fn restricted_providers<'p>(
 }
 
 /// Returns true if a provider has the threshold of members in a committee.
-pub fn is_enough_at(provider: &str, committee: &CommitteeSpec, placed: &BTreeMap<NodeId, Placement>) -> bool {
+pub(crate) fn is_enough_at(provider: &str, committee: &CommitteeSpec, placed: &BTreeMap<NodeId, Placement>) -> bool {
     shares_at(provider, committee, placed) >= committee.quorum().to_open()
 }
 

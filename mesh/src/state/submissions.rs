@@ -24,7 +24,7 @@ impl Document {
     }
 
     /// Returns the first of these statements about keys that would be invalid, if they were added.
-    pub fn first_invalid(&self, statements: &[&CheckedStatement]) -> Option<StatementId> {
+    pub(crate) fn first_invalid(&self, statements: &[&CheckedStatement]) -> Option<StatementId> {
         let authority = self.authority();
         let mut new = self.with_pasts(statements);
         new.find(|(statement, past)| !authority.would_be_valid(statement, past)).map(|(statement, _)| statement.id())

@@ -70,6 +70,8 @@ mod unused;
 mod update;
 mod visibility;
 
+#[cfg(test)]
+pub(crate) use replaced_roots::RootUsage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -104,28 +106,29 @@ pub(super) use serialise::is_default;
 pub use super::admins::Admin;
 pub use ages::WARNING_PERIOD;
 pub use approvals::{ApprovalDecision, Approvals, Opening};
-pub use attributes::EarlierAttributes;
 pub use by_root::ByRoot;
 pub use clients::{Client, Clients};
 pub use denials::Denial;
 pub use enrolments::{BindingStatus, Claim, Enrolment, is_same_instance};
-pub use erasures::Erasures;
-pub use expiries::Expiries;
+pub(crate) use erasures::Erasures;
+pub(crate) use expiries::Expiries;
 pub use fleets::{Fleet, Fleets};
+pub(crate) use generations::UnusableGeneration;
 pub(in crate::state) use generations::check_seal;
-pub use generations::{GenerationState, RotationDue, UnusableGeneration};
-pub use header_copies::{HeaderCopies, StoredHeader};
-pub use histories::{Histories, History};
+pub use generations::{GenerationState, RotationDue};
+pub use header_copies::HeaderCopies;
+pub(crate) use histories::Histories;
+pub use histories::History;
 pub use keys::{DESTROY_DELAY, Key, KeyVersion};
 pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
 pub use recovery_sets::{DealtSharing, Drill, RecoverySet, Unrecoverable};
-pub use replaced_roots::RootUsage;
 pub use required_backup::BackupDuty;
 pub use root_state::RootState;
+pub(crate) use roots::RootClaim;
 pub(crate) use roots::remaining_electors;
-pub use roots::{Root, RootClaim, RootCommittee, ServedTerm};
-pub use tenures::Tenure;
+pub use roots::{Root, RootCommittee, ServedTerm};
+pub(crate) use tenures::Tenure;
 pub(in crate::state) use update::FoldCache;
 pub use visibility::launcher_scope;
 
@@ -199,7 +202,7 @@ impl PolicyHead {
 }
 
 /// The instances that used a launch ticket, with the custodians who voted for them.
-pub type TicketUsers = BTreeMap<String, BTreeSet<NodeId>>;
+pub(crate) type TicketUsers = BTreeMap<String, BTreeSet<NodeId>>;
 
 /// The result of looking up a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -376,7 +379,7 @@ impl TenantState {
     }
 
     /// Returns true if a custodian has committed to the next committee, which has no certificate yet.
-    pub fn is_moving(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_moving(&self, node: &NodeId) -> bool {
         self.roots.values().flat_map(|root| &root.committees).any(|committee| committee.moving.contains(node))
     }
 
@@ -421,7 +424,7 @@ impl TenantState {
     }
 
     /// Returns true if [`TenantState::denial_digest`] is certainly the same.
-    pub fn refuses_as(&self, other: &Self) -> bool {
+    pub(crate) fn refuses_as(&self, other: &Self) -> bool {
         self.denials.ptr_eq(&other.denials)
             && self.archived_sum() == other.archived_sum()
             && self.histories.ptr_eq(&other.histories)
@@ -434,7 +437,7 @@ impl TenantState {
 
     /// Returns a SHA-256 over everything that makes nodes refuse keys, so that two nodes can check whether they know
     /// the same denials.
-    pub fn denial_digest(&self) -> [u8; 32] {
+    pub(crate) fn denial_digest(&self) -> [u8; 32] {
         let mut hash = Sha256::new();
         // Version 0.1.0 compares only revocations, but it serves no tenant with blocks.
         let has_blocks = self.block > 0;
@@ -536,7 +539,7 @@ impl TenantState {
     }
 
     /// Returns the capsules of the generations that a node may still have to open, and their envelopes.
-    pub fn wanted_capsules(&self) -> impl Iterator<Item = BlobHash> {
+    pub(crate) fn wanted_capsules(&self) -> impl Iterator<Item = BlobHash> {
         let needed = self.needed_generations();
         let generations = self.keyrings.values().flat_map(|keyring| &keyring.generations);
         let generations = generations.filter(move |generation| needed.contains(&generation.id));
@@ -550,7 +553,6 @@ impl TenantState {
     }
 
     /// Like [`TenantState::revocable_blobs`], but without the keys that are erased by `now`.
-    #[doc(hidden)]
     pub fn blobs_revocable_at(&self, now: WallTime) -> BTreeSet<BlobHash> {
         let waiting = self.destroyed().filter(|(_, key)| key.erase_after > Some(now));
         waiting.flat_map(|(id, _)| self.revocable_blobs_of(id)).collect()

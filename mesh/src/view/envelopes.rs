@@ -39,7 +39,7 @@ impl EnvelopeOpener {
     }
 
     /// Returns the secrets, to be sealed by the caller.
-    pub fn expose_secrets(&self) -> impl Iterator<Item = (u8, &[u8; 32])> {
+    pub(crate) fn expose_secrets(&self) -> impl Iterator<Item = (u8, &[u8; 32])> {
         self.seeds.iter().map(|(set, seed)| (*set, seed.expose_secret()))
     }
 

@@ -9,7 +9,7 @@ use super::{TenantView, View};
 impl View {
     /// Returns the claims of a token that matches a rule. After a [temporary](TokenError::is_temporary) error, the node
     /// fetches the issuer's keys again.
-    pub fn verify_token(
+    pub(crate) fn verify_token(
         &self,
         tenant: &TenantView,
         rule: &TokenRule,

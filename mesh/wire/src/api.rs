@@ -5,7 +5,7 @@
 //! | `GET /healthz` | | `200` if the node serves agents, otherwise `503` with a reason |
 //! | `GET /livez` | | `503` when a restart may help |
 //! | `GET /v1/node` | | [`NodeInfo`] |
-//! | `GET /v1/membership` | [`MembershipQuery`] | [`Membership`]: signed statements that admit nodes, and the nodes' current addresses |
+//! | `GET /v1/membership` | [`HistoryQuery`](crate::membership::HistoryQuery) | [`Membership`]: signed statements that admit nodes, and the nodes' current addresses |
 //! | `POST /v1/first-block` | [`FirstBlock`] | [`Submitted`] with the block, or with nothing if the node lacks it |
 //! | `POST /v1/addresses` | [`Addresses`] | [`Addresses`]: every record this node knows |
 //! | `POST /v1/session` | [`SessionOpen`] | [`SessionOpened`] |
@@ -73,29 +73,19 @@ pub struct Membership {
     #[serde(with = "base64_list")]
     pub statements: Vec<Vec<u8>>,
     /// Envelopes of [`crate::addresses::AddressRecord`] for nodes whose addresses have changed since their admission.
-    /// Nodes of earlier versions return none.
     #[serde(default, with = "base64_list", skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<Vec<u8>>,
     /// The members as the mesh's voters confirmed them, oldest first. Without `since` in the query, at most the newest.
     /// With `since=BLOCK`, those that a client needs if it remembers the roster of that block, and with `since=0`, those
-    /// that lead there from the founders. Nodes of earlier versions return none.
+    /// that lead there from the founders.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rosters: Vec<SignedRoster>,
-    /// The operators as the mesh's voters confirmed them, if operators replaced lost voters. Nodes of earlier versions
-    /// return none.
+    /// The operators as the mesh's voters confirmed them, if operators replaced lost voters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub operators: Vec<SignedOperators>,
     /// Envelopes of the statements by which operators replaced lost voters.
     #[serde(default, with = "base64_list", skip_serializing_if = "Vec::is_empty")]
     pub decisions: Vec<Vec<u8>>,
-}
-
-/// The query of `GET /v1/membership`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MembershipQuery {
-    /// The block of the last roster that the client verified; 0 if it knows only the mesh id.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub since: Option<u32>,
 }
 
 /// The members and voters of the mesh after a block, and who confirmed them.
@@ -494,8 +484,7 @@ pub struct DocumentStatus {
     /// The newest backup of the document that an admin opened completely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<VerifiedBackup>,
-    /// Nodes outside the mesh that vote on changes of the document or have shares of its root. Nodes of earlier versions
-    /// report none.
+    /// Nodes outside the mesh that vote on changes of the document or have shares of its root.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub needs_removed: Vec<NodeId>,
 }

@@ -33,7 +33,7 @@ use crate::time::{Millis, WallTime};
 pub use accusation::{AccusationError, Contribution, CustodianAccusation, PartialClaim};
 pub use block::{BlockMessage, BlockStatement};
 pub use change::{ChangeProposal, Step, Target};
-pub use check::BodyError;
+pub(crate) use check::BodyError;
 pub use client::{ClientOperation, ClientProtocol, ClientRevocation, Credential, NewAttributes, NewClient};
 pub use epoch::{EpochMessage, EpochRef, EpochStatement, Reshare, Transcript};
 pub use fleet::{FleetCloud, KeyVote, NewFleet, OwnKey, VoteTerm, fleet_of_launcher, launcher_of_fleet};
@@ -284,7 +284,7 @@ pub enum Body {
     /// Replaces the encrypted attributes of a key, which gateways store for their clients.
     #[n(86)]
     SetAttributes(#[n(0)] NewAttributes),
-    /// Proposes that the rules of this level apply to the document, with which programs of earlier versions stop working.
+    /// Proposes that the rules of this level apply to the document.
     /// Takes effect when more than half of the admins have endorsed it. The voters then raise the document as soon as all
     /// of its nodes support the level.
     #[n(87)]

@@ -79,7 +79,7 @@ pub mod base64_list {
 }
 
 /// Bytes that may be absent, as base64url text: `#[serde(default, with = "keymesh_wire::codec::base64_option")]`.
-pub mod base64_option {
+pub(crate) mod base64_option {
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 
     /// Encodes bytes as text.

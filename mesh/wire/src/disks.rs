@@ -26,7 +26,6 @@ const LONGEST_INTERVAL: Millis = Millis::seconds(120);
 
 /// A message of an agent. It is signed, so that any node can forward it to the custodians.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct DiskReport {
     #[n(0)]
     pub suite: Suite,
@@ -96,7 +95,6 @@ pub enum Content {
 ///
 /// It travels as a [`Content::Presence`] of two ids that no key has. So it is signed, and needs no further message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FormatNotice {
     /// The hash of the disk's name on the machine.
     pub disk: BlobHash,
@@ -131,7 +129,6 @@ impl FormatNotice {
 
 /// Asks for the key of a disk that the machine has.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct DiskClaim {
     #[n(0)]
     pub key: KeyId,
@@ -209,7 +206,6 @@ impl Signable for Possession {
 
 /// The body of `POST /v1/disks`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SendReport {
     /// The envelope of a [`DiskReport`].
     #[serde(with = "base64")]
@@ -224,7 +220,6 @@ impl From<&Verified<DiskReport>> for SendReport {
 
 /// A node's answer to a report.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DiskAnswer {
     /// The silence after which members of the machine's fleet inherit keys, if it has that rule.
     #[serde(rename = "inherits_after_ms")]
@@ -258,7 +253,6 @@ pub enum Awaited {
 
 /// An owner's mark in the present tenure of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct MarkStatus {
     pub tenure: TenureId,
     /// The time of its latest mark; zero if it has none, or only that of its predecessor.
@@ -276,7 +270,6 @@ impl MarkStatus {
 
 /// The response to `GET /v1/documents/{document}/disks`: the machines that wait at one node for a decision about a disk.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DiskRequests {
     pub claims: Vec<SeenClaim>,
     /// New agents that have shown the evidence of enrolled machines.
@@ -307,7 +300,6 @@ impl DiskRequests {
 
 /// The query of that request.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PredecessorQuery {
     /// The instance whose successors the response lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -319,7 +311,6 @@ pub struct PredecessorQuery {
 
 /// An agent's last claim of one key. Readers verify it themselves.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SeenClaim {
     /// The envelope of a [`DiskReport`].
     #[serde(with = "base64")]
@@ -342,7 +333,6 @@ impl SeenClaim {
 
 /// A new agent on an enrolled machine.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SeenApplicant {
     pub agent: PrincipalId,
     /// The facts in its evidence.
@@ -360,7 +350,6 @@ impl SeenApplicant {
 
 /// A node's news of a machine since the node started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Sighting {
     pub last_seen: Option<WallTime>,
     /// The time for which the node has listened without any news.

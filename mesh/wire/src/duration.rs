@@ -10,7 +10,7 @@ use crate::text::trim_copied;
 use crate::time::Millis;
 
 /// The accepted formats, for messages and help texts.
-pub const FORMS: &str = "write a number of seconds, or units as in 90s, 10 min, 1h30m, 1.5h, 7 d or 2w";
+pub(crate) const FORMS: &str = "write a number of seconds, or units as in 90s, 10 min, 1h30m, 1.5h, 7 d or 2w";
 
 /// The names of each unit, with its length in milliseconds.
 const UNITS: [(&[&str], u64); 6] = [

@@ -586,8 +586,7 @@ impl Entry for RevocationEntry {
 pub struct PendingApprovals {
     /// Releases that agents requested in the last ten minutes.
     pub waiting: Vec<AwaitedEntry>,
-    /// The latest decisions of approvers, newest first, including those that have ended. Absent from nodes of earlier
-    /// versions.
+    /// The latest decisions of approvers, newest first, including those that have ended.
     #[serde(default)]
     pub decisions: Vec<DecisionEntry>,
     /// Keys that machines got with approvals in the last ten minutes.
@@ -627,8 +626,7 @@ pub struct DecisionEntry {
     pub used: Option<u32>,
     /// True if the same approver has decided again since.
     pub replaced: bool,
-    /// True if the decision counts: it has not ended, and the approver still has the role. Absent from nodes of earlier
-    /// versions.
+    /// True if the decision counts: it has not ended, and the approver still has the role. Only the list of approvals has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_effect: Option<bool>,
     /// The only request that it permits, identified by the hash of the agent's receipt.
@@ -645,15 +643,14 @@ pub struct AwaitedEntry {
     pub key: KeyId,
     /// The facts about the machine that custodians verified.
     pub facts: InstanceFacts,
-    /// The number of valid approvals. Nodes of earlier versions return the number at the time of the agent's last
-    /// request.
+    /// The number of valid approvals.
     pub approvals: usize,
-    /// The number of approvals needed. Absent from nodes of earlier versions.
+    /// The number of approvals needed.
     #[serde(default)]
     pub required: Option<usize>,
     /// The time of the agent's first request.
     pub since: WallTime,
-    /// The time of its last request. Absent from nodes of earlier versions.
+    /// The time of its last request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<WallTime>,
     /// Names of [`Anomaly`] values that an approver should know. Nodes of later versions may send unknown names.

@@ -30,7 +30,8 @@ use crate::body::{
 use crate::ids::{BlobHash, PrincipalId, StatementId};
 use crate::suite::Level;
 
-pub use properties::{EndorsementRule, Object, Order, Properties, TakesEffect};
+pub(crate) use properties::Properties;
+pub use properties::{EndorsementRule, Object, Order, TakesEffect};
 pub use rights::{Condition, Denial, Rights, RoleRule, Signer};
 
 impl Body {

@@ -25,11 +25,11 @@ pub const COMMITTEE: usize = 63;
 /// Recovery holders in one set.
 pub const HOLDERS: usize = 16;
 /// A recipient's one-time key for a resharing, with its proof.
-pub const EPOCH_KEY_BYTES: usize = 512;
+pub(crate) const EPOCH_KEY_BYTES: usize = 512;
 /// A holder's deal to the largest committee.
 pub const DEAL_BYTES: usize = 24 * 1024;
 /// A complaint about a deal.
-pub const COMPLAINT_BYTES: usize = 1024;
+pub(crate) const COMPLAINT_BYTES: usize = 1024;
 /// A partial, valid or not.
 pub const PARTIAL_BYTES: usize = 512;
 /// The head of a capsule, which a custodian signs with its partial.
@@ -37,11 +37,11 @@ pub const CAPSULE_HEAD_BYTES: usize = 128;
 /// Committees of one root.
 pub const COMMITTEES: usize = 8;
 /// Sets of custodians that share a secret, in one edition.
-pub const SETS: usize = 56;
+pub(crate) const SETS: usize = 56;
 /// Hardware terms of one root.
 pub const HARDWARE_TERMS: usize = 4;
 /// The public key of a hardware term.
-pub const HARDWARE_KEY_BYTES: usize = 33;
+pub(crate) const HARDWARE_KEY_BYTES: usize = 33;
 /// Admins of one document.
 pub const ADMINS: usize = 64;
 /// Nodes placed by one tenant.
@@ -55,7 +55,7 @@ pub const WITNESS_TARGETS: usize = 64;
 /// Statements that one lift reverses.
 pub const LIFT_TARGETS: usize = 64;
 /// Statements that a restore names as the newest ones of its backup.
-pub const RESTORED_HEADS: usize = 1024;
+pub(crate) const RESTORED_HEADS: usize = 1024;
 /// Instances that one statement forgets.
 pub const FORGET_TARGETS: usize = 64;
 /// Destroyed keys whose erasure one statement confirms.
@@ -75,13 +75,13 @@ pub const EVIDENCE_BYTES: usize = 16 * 1024;
 /// One of Intel's files for TDX. They grow with each security update of a platform.
 pub const INTEL_FILE_BYTES: usize = 32 * 1024;
 /// An issuer of tokens, with its endorsed keys or its authority.
-pub const ISSUER_BYTES: usize = 32 * 1024;
+pub(crate) const ISSUER_BYTES: usize = 32 * 1024;
 /// Keys of one issuer. Most have two or three.
-pub const ISSUER_KEYS: usize = 100;
+pub(crate) const ISSUER_KEYS: usize = 100;
 /// Claims in a rule for tokens.
-pub const RULE_CLAIMS: usize = 16;
+pub(crate) const RULE_CLAIMS: usize = 16;
 /// The name or value of a claim, or the address of an issuer's keys.
-pub const CLAIM_BYTES: usize = 512;
+pub(crate) const CLAIM_BYTES: usize = 512;
 /// Measurements of one instance.
 pub const MEASURED: usize = 16;
 /// Keys of one renewal.
@@ -90,13 +90,13 @@ pub const RENEWAL_KEYS: usize = 128;
 pub const REQUEST_LIFE_MS: u64 = 60 * 1000;
 
 /// Credentials of one gateway client.
-pub const CLIENT_CREDENTIALS: usize = 16;
+pub(crate) const CLIENT_CREDENTIALS: usize = 16;
 /// Gateways that may request keys for one client.
 pub const CLIENT_GATEWAYS: usize = 64;
 /// Keys to which one client can be limited.
-pub const CLIENT_KEYS: usize = 256;
+pub(crate) const CLIENT_KEYS: usize = 256;
 /// Operations that one client is permitted.
-pub const CLIENT_OPERATIONS: usize = 16;
+pub(crate) const CLIENT_OPERATIONS: usize = 16;
 /// The maximum hourly limit of one client.
 pub const CLIENT_HOURLY: u32 = 1_000_000;
 /// The id of an access key.

@@ -168,13 +168,11 @@ impl Members {
     }
 
     /// Returns what a client has to remember about the operators from now on.
-    #[doc(hidden)]
     pub fn memory(&self) -> &OperatorMemory {
         &self.memory
     }
 
     /// Returns a value that is higher for newer members. A restore can return to a lower block.
-    #[doc(hidden)]
     pub fn rank(&self) -> (WallTime, Option<u32>) {
         (self.memory.restored(), self.block)
     }

@@ -20,7 +20,7 @@ use crate::text::trim_copied;
 use crate::time::{Millis, WallTime};
 
 /// The accepted formats, for messages and help texts.
-pub const FORMS: &str =
+pub(crate) const FORMS: &str =
     "write a day such as 2027-06-30, a time in UTC such as 2027-06-30T18:00:00Z, or a duration such as 7d";
 
 /// A parsed time.

@@ -38,7 +38,7 @@ pub const ENCAPSULATED: usize = 32;
 pub const TAG: usize = 16;
 
 /// Maximum length of `info`, in bytes. RFC 9180 leaves the limit to the key derivation, which uses a 16-bit length.
-pub const MAX_INFO: usize = 65_000;
+pub(crate) const MAX_INFO: usize = 65_000;
 
 /// First byte of the output of [`seal_at_rest`]. It stands for AES-256-GCM with the 96-bit nonce before the ciphertext.
 const AT_REST: u8 = 1;
@@ -248,14 +248,6 @@ pub fn open_again_with(
         secret.cache.put(*encapsulated, &shared);
     }
     Ok(opened)
-}
-
-/// Opens a 32-byte secret like [`open_with`] and moves it directly to locked memory.
-///
-/// # Errors
-/// [`SealError::Refused`], also if the plaintext has another length.
-pub fn open_secret_with(secret: &SealingSecret, info: &[u8], aad: &[u8], sealed: &[u8]) -> Result<Secret32, SealError> {
-    Secret32::from_secret_bytes(&open_with(secret, info, aad, sealed)?).ok_or(SealError::Refused)
 }
 
 /// The sending end of an HPKE context, which seals many messages under one encapsulated key and numbers them

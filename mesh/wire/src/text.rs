@@ -200,11 +200,11 @@ pub fn json_error_without_values(error: &serde_json::Error) -> String {
 }
 
 /// Advice for a binary file for which [`was_mangled`] returns true.
-pub const MANGLED: &str =
+pub(crate) const MANGLED: &str =
     "a program that treats it as text has changed it in transit; copy it again as a binary file, or as base64";
 
 /// Returns true if a program has treated a binary file as text and replaced its invalid characters.
-pub fn was_mangled(bytes: &[u8]) -> bool {
+pub(crate) fn was_mangled(bytes: &[u8]) -> bool {
     let replaced = |mark: &[u8]| bytes.windows(mark.len()).any(|window| window == mark);
     replaced("\u{fffd}".as_bytes()) || matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
 }

@@ -22,7 +22,7 @@ use crate::body::{Issuer, IssuerKeys, KeyAddress, TokenRule};
 use crate::time::{Millis, WallTime};
 
 /// Time for which fetched keys are used if no later fetch succeeds.
-pub const KEYS_LIFETIME: Millis = Millis::seconds(24 * 3600);
+pub(crate) const KEYS_LIFETIME: Millis = Millis::seconds(24 * 3600);
 
 /// The keys that one custodian or gateway has fetched.
 pub type KeysByAddress = BTreeMap<KeyAddress, Arc<FetchedKeys>>;

@@ -4,7 +4,7 @@ use clap::Command;
 use keymesh_manual::guesses::Guesses;
 use keymesh_manual::help::Group;
 
-pub const GROUPS: &[Group] = &[
+pub(crate) const GROUPS: &[Group] = &[
     (
         "Every day",
         &["status", "inbox", "approve", "why", "machine add", "revoke", "who", "invite", "node add", "backup"],
@@ -18,7 +18,7 @@ pub const GROUPS: &[Group] = &[
     ("Nodes and tenants", &["mesh", "node", "run", "tenant", "root", "digest"]),
 ];
 
-pub const GUESSES: Guesses = Guesses {
+pub(crate) const GUESSES: Guesses = Guesses {
     meanings: &[
         ("health, check, doctor, ping, info, mesh status, mesh health, node status, node health, cluster", "status"),
         ("todo, waiting, requests, proposals, proposal, approvals, pending list, approval pending", "inbox"),
@@ -72,7 +72,7 @@ pub const GUESSES: Guesses = Guesses {
 
 /// Joins the lines of each paragraph in the help of a command and its subcommands. The sources have fixed line ends, but only
 /// whole paragraphs fit every terminal.
-pub fn with_whole_paragraphs(command: Command) -> Command {
+pub(crate) fn with_whole_paragraphs(command: Command) -> Command {
     let help = command.get_after_help().map(|help| whole_paragraphs(&help.to_string()));
     let command = command.mut_subcommands(with_whole_paragraphs);
     match help {

@@ -76,7 +76,7 @@ From nothing to an encrypted disk:
     subcommand_required = true,
     max_term_width = 130
 )]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(flatten)]
     flags: Flags,
     #[command(subcommand)]

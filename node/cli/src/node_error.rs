@@ -12,7 +12,7 @@ pub fn failed(error: impl NodeError) -> AdminError {
 }
 
 /// An error whose text contains the advice already.
-pub trait NodeError {
+pub(crate) trait NodeError {
     fn into_error(self) -> AdminError;
 }
 

@@ -54,7 +54,6 @@ impl HttpsClient {
     }
 
     /// Creates a client that trusts these authorities, unless none is usable.
-    #[doc(hidden)]
     pub fn trusting<'c>(certificates: impl IntoIterator<Item = CertificateDer<'c>>) -> Option<Self> {
         let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
         let config = web_tls::trusting(builder.with_safe_default_protocol_versions().ok()?, certificates)?;
@@ -62,7 +61,6 @@ impl HttpsClient {
     }
 
     /// Returns the configuration for a library that opens its own connections.
-    #[doc(hidden)]
     pub fn config(&self) -> ClientConfig {
         ClientConfig::clone(self.0.config())
     }

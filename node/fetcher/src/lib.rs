@@ -14,6 +14,5 @@ pub mod https;
 mod key_fetcher;
 mod route;
 
-pub use fetch::{FetchError, Problem};
 pub use key_fetcher::{KeyFetcher, POLL_INTERVAL};
 pub use route::{FetchSettings, Network, Proxy};

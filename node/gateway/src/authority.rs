@@ -34,10 +34,8 @@ use rustls_pki_types::pem::PemObject as _;
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-#[doc(hidden)]
-pub use self::issued::time_of;
-pub use self::issued::{IssuedCertificate, RENEWAL_MARGIN, end_of};
-pub use self::permitted_names::LOCAL_NAMES;
+pub(crate) use self::issued::{IssuedCertificate, RENEWAL_MARGIN, end_of};
+pub(crate) use self::permitted_names::LOCAL_NAMES;
 use self::permitted_names::PermittedNames;
 
 const KEY_FILE: &str = "ca.key";
@@ -221,7 +219,7 @@ fn write_trusted(path: &Path, certificate: &str) -> Result<(), AuthorityError> {
 }
 
 /// Returns a warning if the authority in the state directory cannot certify some of `names`.
-pub fn warning_about(state: &Path, names: &[String]) -> Option<String> {
+pub(crate) fn warning_about(state: &Path, names: &[String]) -> Option<String> {
     let permitted = Authority::read(state).ok()?.permitted?;
     let others: Vec<&str> = names.iter().map(String::as_str).filter(|name| !permitted.permits(name)).collect();
     (!others.is_empty()).then(|| {
@@ -238,7 +236,7 @@ pub fn warning_about(state: &Path, names: &[String]) -> Option<String> {
 ///
 /// # Errors
 /// [`AuthorityError::Ended`].
-pub fn check_end(state: &Path, now: WallTime) -> Result<Option<String>, AuthorityError> {
+pub(crate) fn check_end(state: &Path, now: WallTime) -> Result<Option<String>, AuthorityError> {
     Authority::read(state).map_or(Ok(None), |authority| authority.check_end(now))
 }
 

@@ -55,7 +55,7 @@ impl SyntheticNonceKeys {
     }
 
     /// Returns K, which encrypts.
-    pub fn encryption(&self) -> &[u8; 32] {
+    pub(crate) fn encryption(&self) -> &[u8; 32] {
         &self.halves()[0]
     }
 

@@ -27,7 +27,7 @@ use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 /// Default path of the configuration file.
 pub const PATH: &str = "/etc/keymesh/gateway.toml";
 /// Default path of the state directory.
-pub const STATE: &str = "/var/lib/keymesh-gateway";
+pub(crate) const STATE: &str = "/var/lib/keymesh-gateway";
 /// Name of the agent's key among the credentials of a systemd unit.
 const CREDENTIAL: &str = "agent.key";
 

@@ -88,7 +88,6 @@ pub fn run(config: &Config, files: u64) -> Result<(), GatewayError> {
 ///
 /// # Errors
 /// [`GatewayError`].
-#[doc(hidden)]
 pub fn confirm(config: &Config, fingerprint: Fingerprint) -> Result<String, GatewayError> {
     let folder = temporary_state(config)?;
     let without_memory = Config { state: folder.path().to_owned(), ..config.clone() };

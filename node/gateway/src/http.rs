@@ -23,11 +23,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The client's address, which every request has as an extension.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClientAddress(pub SocketAddr);
+pub(crate) struct ClientAddress(pub SocketAddr);
 
 /// A protocol whose requests a router answers.
 #[derive(Debug, Clone)]
-pub struct HttpProtocol(Router);
+pub(crate) struct HttpProtocol(Router);
 
 impl HttpProtocol {
     pub fn new(router: Router) -> Self {

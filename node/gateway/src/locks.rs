@@ -10,7 +10,7 @@ const LOCKS: usize = 64;
 
 /// The locks of all objects.
 #[derive(Debug)]
-pub struct Locks([Mutex<()>; LOCKS]);
+pub(crate) struct Locks([Mutex<()>; LOCKS]);
 
 impl Default for Locks {
     fn default() -> Self {

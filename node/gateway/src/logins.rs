@@ -132,7 +132,7 @@ impl ClientLogin {
 }
 
 /// Keeps the keys of the clients' issuers current. Never returns.
-pub async fn follow_issuers(service: Arc<dyn KeyService>, settings: FetchSettings) {
+pub(crate) async fn follow_issuers(service: Arc<dyn KeyService>, settings: FetchSettings) {
     let (mut fetcher, logins) = (KeyFetcher::new(settings), service.logins());
     loop {
         if fetcher.poll(&key_addresses(&*service).into_values().collect(), now()) {
@@ -144,7 +144,7 @@ pub async fn follow_issuers(service: Arc<dyn KeyService>, settings: FetchSetting
 }
 
 /// Fetches the keys of each issuer once, and describes the failures.
-pub async fn check_issuers(service: &dyn KeyService, settings: &FetchSettings) -> Vec<String> {
+pub(crate) async fn check_issuers(service: &dyn KeyService, settings: &FetchSettings) -> Vec<String> {
     let mut failures = Vec::new();
     for (name, address) in key_addresses(service) {
         match settings.fetch(&address).await {

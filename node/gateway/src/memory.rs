@@ -59,7 +59,7 @@ pub fn gateway() -> Identity {
 
 /// Stores objects in memory.
 #[derive(Debug)]
-pub struct MemoryService {
+pub(crate) struct MemoryService {
     state: Mutex<State>,
     /// Stands for the root's shares.
     root: Secret32,
@@ -126,7 +126,7 @@ impl MemoryService {
         self.lock().clients.retain(|known| known.name != name);
     }
 
-    pub fn set_health(&self, health: Health) {
+    pub(crate) fn set_health(&self, health: Health) {
         self.lock().health = health;
     }
 
@@ -137,7 +137,7 @@ impl MemoryService {
     }
 
     /// Like [`MemoryService::fail`], for the calls of one method.
-    pub fn fail_only(&self, method: &'static str, failure: ServiceError) {
+    pub(crate) fn fail_only(&self, method: &'static str, failure: ServiceError) {
         let mut state = self.lock();
         (state.failure, state.failing) = (Some(failure), Some(method));
     }
@@ -148,17 +148,17 @@ impl MemoryService {
     }
 
     /// Makes one more search for an object return this earlier state, as if another gateway changed it just afterwards.
-    pub fn find_next(&self, earlier: Object) {
+    pub(crate) fn find_next(&self, earlier: Object) {
         self.lock().found_next.push(earlier);
     }
 
     /// Makes the next creation succeed, but end with [`ServiceError::OutcomeUnknown`].
-    pub fn leave_next_creation_open(&self) {
+    pub(crate) fn leave_next_creation_open(&self) {
         self.lock().leaves_creation_open = true;
     }
 
     /// Loses the attributes of the objects with this name.
-    pub fn lose_attributes(&self, name: &str) {
+    pub(crate) fn lose_attributes(&self, name: &str) {
         for stored in self.lock().objects.values_mut().filter(|stored| stored.object.name == name) {
             (stored.object.attributes, stored.object.gaps.attributes) = (Vec::new(), true);
         }

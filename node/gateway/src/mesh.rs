@@ -60,16 +60,16 @@ use keymesh_wire::time::WallTime;
 use tokio::sync::Semaphore;
 
 use self::admins::AdminsPin;
-pub use self::admins::admins_file;
+pub(crate) use self::admins::admins_file;
 use self::clients::GatewayClients;
 use self::connections::Connections;
-pub use self::connections::THREADS;
+pub(crate) use self::connections::THREADS;
 use self::current::CurrentVersions;
 use self::custodians::{Custodians, Keyring};
 use self::derived_keys::DerivedKeys;
 use self::encryption::Encryption;
 use self::health::HealthState;
-pub use self::hourly_use::Used;
+pub(crate) use self::hourly_use::Used;
 use self::objects::{LIST_AGE, Objects};
 use self::operations::Searches;
 use self::requests::Requests;
@@ -159,7 +159,7 @@ impl MeshService {
     }
 
     /// Reads the list of clients every few seconds, and forgets the secrets of those that have ended. Never returns.
-    pub async fn follow_clients(&self) {
+    pub(crate) async fn follow_clients(&self) {
         loop {
             self.read_clients().await;
             let clients = self.clients.all();
@@ -175,17 +175,17 @@ impl MeshService {
     }
 
     /// Returns the time at which the custodians last confirmed the list of clients.
-    pub fn confirmed(&self) -> WallTime {
+    pub(crate) fn confirmed(&self) -> WallTime {
         self.clients.confirmed()
     }
 
     /// Returns all clients, including those whose registration has ended.
-    pub fn all_clients(&self) -> Vec<Arc<RegisteredClient>> {
+    pub(crate) fn all_clients(&self) -> Vec<Arc<RegisteredClient>> {
         self.clients.all()
     }
 
     /// Returns what a client has used of its hourly limit through this gateway.
-    pub fn used_by(&self, client: &RegisteredClient) -> Used {
+    pub(crate) fn used_by(&self, client: &RegisteredClient) -> Used {
         self.objects.requests.hourly_use.of(client)
     }
 

@@ -40,7 +40,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    pub fn add_to(&self, page: &Page) {
+    pub(crate) fn add_to(&self, page: &Page) {
         page.add(&self.requests);
         page.add(&self.writes);
     }
@@ -74,7 +74,7 @@ fn outcome(error: &ServiceError) -> &'static str {
 }
 
 /// Counts the requests to another service.
-pub struct MeteredService<S> {
+pub(crate) struct MeteredService<S> {
     service: Arc<S>,
     metrics: Arc<Metrics>,
 }

@@ -33,20 +33,20 @@ use keymesh_wire::time::WallTime;
 use crate::logins::{ClientLogin, Logins};
 
 /// The largest value of an object, in bytes.
-pub const VALUE_BYTES: usize = 64 * 1024;
+pub(crate) const VALUE_BYTES: usize = 64 * 1024;
 /// The largest attributes of an object, in bytes.
-pub const ATTRIBUTE_BYTES: usize = 8 * 1024;
+pub(crate) const ATTRIBUTE_BYTES: usize = 8 * 1024;
 /// The longest name of an object, in bytes.
-pub const OBJECT_NAME_BYTES: usize = 512;
+pub(crate) const OBJECT_NAME_BYTES: usize = 512;
 
 /// The result of a request to the mesh.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, ServiceError>> + Send + 'a>>;
 
 /// Decides whether a public Tang key is the expected one.
-pub type KeyTest = Arc<dyn Fn(&[u8; 33]) -> bool + Send + Sync>;
+pub(crate) type KeyTest = Arc<dyn Fn(&[u8; 33]) -> bool + Send + Sync>;
 
 /// Decides whether an object is the expected one.
-pub type ObjectTest = Arc<dyn Fn(&Object) -> bool + Send + Sync>;
+pub(crate) type ObjectTest = Arc<dyn Fn(&Object) -> bool + Send + Sync>;
 
 /// An error that protocols translate into their own.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -115,7 +115,7 @@ pub struct RegisteredClient {
 
 impl RegisteredClient {
     /// Returns true if the client may use the object with this name.
-    pub fn may_use(&self, object: &str) -> bool {
+    pub(crate) fn may_use(&self, object: &str) -> bool {
         self.objects.is_empty() || self.objects.contains(object)
     }
 
@@ -126,7 +126,7 @@ impl RegisteredClient {
     }
 
     /// Returns true if a session is for this client, and its signer may certify it now.
-    pub fn accepts(&self, session: &ClientSession, now: WallTime) -> bool {
+    pub(crate) fn accepts(&self, session: &ClientSession, now: WallTime) -> bool {
         (session.keyring, &session.client) == (self.keyring, &self.name)
             && match &self.login {
                 Some(login) => login.terms.accept(&login.rule, session, now).is_ok(),
@@ -135,14 +135,14 @@ impl RegisteredClient {
     }
 
     /// Returns true for the key that contains a secret access key of the client.
-    pub fn has_secret_in(&self, key: KeyId) -> bool {
+    pub(crate) fn has_secret_in(&self, key: KeyId) -> bool {
         let is_meant = |known: &Credential| matches!(known, Credential::AccessKey { secret, .. } if *secret == key);
         self.credentials.iter().any(is_meant)
     }
 
     /// Returns the operation for which custodians open a key that a protocol reads; `None` if the client may do
     /// nothing.
-    pub fn operation_to_read(&self, key: KeyId) -> Option<ClientOperation> {
+    pub(crate) fn operation_to_read(&self, key: KeyId) -> Option<ClientOperation> {
         if self.has_secret_in(key) {
             // The gateway needs the client's secret to verify its requests, whatever the client may do.
             let opens = |operation: &ClientOperation| !GatewayTask::Open(*operation).operations().is_empty();
@@ -296,7 +296,7 @@ impl NewObject {
 }
 
 /// Returns [`ServiceError::TooLarge`] if a part of a request is longer than its limit.
-pub fn check_length(what: &'static str, len: usize, limit: usize) -> Result<(), ServiceError> {
+pub(crate) fn check_length(what: &'static str, len: usize, limit: usize) -> Result<(), ServiceError> {
     if len > limit { Err(ServiceError::TooLarge { what, limit }) } else { Ok(()) }
 }
 

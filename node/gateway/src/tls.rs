@@ -24,7 +24,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use crate::authority::{AuthorityError, IssuedCertificate, RENEWAL_MARGIN, end_of};
 
 /// Interval at which files are checked.
-pub const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Where a listener's certificate is from.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ impl ListenerCertificate {
     }
 
     /// Returns true if an admin should replace the certificate.
-    pub fn ends_soon(&self) -> bool {
+    pub(crate) fn ends_soon(&self) -> bool {
         matches!(self.source, CertificateSource::Files { .. }) && self.until() < wall().plus(RENEWAL_MARGIN)
     }
 }

@@ -37,7 +37,7 @@ const BUSY: u64 = u64::MAX;
 
 /// The connection slots of a node.
 #[derive(Debug)]
-pub struct ConnectionLimiter {
+pub(crate) struct ConnectionLimiter {
     limit: usize,
     opened: Instant,
     slots: Mutex<Slots>,
@@ -153,12 +153,12 @@ fn has_lasted(since: u64, now: u64, time: Duration) -> bool {
 
 impl ConnectionSlot {
     /// Returns once this connection has to close because another one replaces it.
-    pub async fn evicted(&self) {
+    pub(crate) async fn evicted(&self) {
         self.usage.evicted.notified().await;
     }
 
     /// Marks the handshake as complete. The connection is then idle except during its requests.
-    pub fn mark_connected(&self) {
+    pub(crate) fn mark_connected(&self) {
         self.usage.idle_since.store(self.limiter.now(), Ordering::Relaxed);
     }
 

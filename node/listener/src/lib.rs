@@ -8,15 +8,14 @@
 //! Clients that hold connections open cannot lock out others ([`connection_limiter`]).
 
 pub mod client_network;
-pub mod connection_limiter;
+mod connection_limiter;
 pub mod http;
 pub mod metrics;
 pub mod pem;
-#[doc(hidden)]
 pub mod renewable;
 pub mod sockets;
 pub mod tls;
-pub mod write_timeout;
+mod write_timeout;
 
 use std::future::Future;
 use std::io;
@@ -48,10 +47,10 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(20), Duration:
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A connection without TLS.
-pub type PlainStream = WriteTimeout<TcpStream>;
+pub(crate) type PlainStream = WriteTimeout<TcpStream>;
 
 /// A connection with TLS.
-pub type SecureStream = TlsStream<PlainStream>;
+pub(crate) type SecureStream = TlsStream<PlainStream>;
 
 /// A protocol for clients.
 pub trait Protocol<S = SecureStream>: Send + Sync + 'static {

@@ -33,7 +33,6 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Replaces `[::]` by `0.0.0.0` if the kernel has no IPv6, as on hardened systems that boot with `ipv6.disable=1`.
-#[doc(hidden)]
 pub fn supported(address: SocketAddr) -> SocketAddr {
     let is_unsupported = |error: io::Error| error.raw_os_error() == Some(libc::EAFNOSUPPORT);
     match is_every_address(address) && Socket::new(Domain::IPV6, Type::STREAM, None).is_err_and(is_unsupported) {

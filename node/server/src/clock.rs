@@ -10,7 +10,7 @@ use nix::time::{ClockId, clock_gettime};
 static OFFSET: AtomicI64 = AtomicI64::new(0);
 
 /// Makes this process's wall clock wrong, for test networks (`testing.clock_offset_ms`). The boot clock stays correct.
-pub fn set_offset(milliseconds: i64) {
+pub(crate) fn set_offset(milliseconds: i64) {
     OFFSET.store(milliseconds, Ordering::Relaxed);
 }
 

@@ -13,10 +13,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-pub use keymesh_client::https_url::{HttpsUrl, HttpsUrlError};
+pub use keymesh_client::https_url::HttpsUrl;
 pub use keymesh_client::names::is_host_with_port as is_hint;
-pub use keymesh_fetcher::FetchSettings;
-pub use keymesh_mesh::replica::{Rises, TenantCreators, TenantLimits};
+pub(crate) use keymesh_fetcher::FetchSettings;
+pub(crate) use keymesh_mesh::replica::TenantLimits;
+pub use keymesh_mesh::replica::{Rises, TenantCreators};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::limits::{BODY_BYTES, NAME_BYTES};
 use keymesh_wire::name::is_valid as is_name;
@@ -36,14 +37,15 @@ mod issuers;
 mod reader;
 mod tenant_limits;
 
-pub use advertise::AdvertisedNames;
+pub(crate) use advertise::AdvertisedNames;
 pub use advertised_host::AdvertisedHost;
 use advertised_host::{ALSO_VARIABLE, VARIABLE};
 pub use backup::Backup;
-pub use console::{CertificateFiles, Console, Oidc, OidcReader};
+pub use console::Console;
+pub(crate) use console::{CertificateFiles, Oidc, OidcReader};
 use fields::{LimitsSection, Number, TEN_YEARS_MS, TestingSection, Text, Time};
-pub use forward::{Forward, Otlp, Syslog};
-pub use hardware::HardwareKey;
+pub(crate) use forward::{Forward, Otlp, Syslog};
+pub(crate) use hardware::HardwareKey;
 use reader::Source;
 
 /// The schema version that this program reads and writes.

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 
 /// Detects the end of critical tasks.
 #[derive(Debug)]
-pub struct CriticalTasks {
+pub(crate) struct CriticalTasks {
     ended: mpsc::UnboundedReceiver<&'static str>,
     reports: mpsc::UnboundedSender<&'static str>,
 }

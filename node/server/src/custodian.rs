@@ -70,7 +70,7 @@ pub async fn deliver(node: &Node, from: NodeId, Answer { request, verdict }: Ans
 
 /// Handles a receipt that another node received. Each requires a signature verification, so their number per node is
 /// limited.
-pub fn serve_receipt(node: &Arc<Node>, from: NodeId, receipt: Vec<u8>) {
+pub(crate) fn serve_receipt(node: &Arc<Node>, from: NodeId, receipt: Vec<u8>) {
     if !node.custodian.allowance(from, |allowance| allowance.receipts.take(1)) {
         return;
     }
@@ -135,7 +135,7 @@ async fn answer(node: &Arc<Node>, from: NodeId, message: &CustodyMessage) -> Opt
 }
 
 /// Decides about a version that a machine generated, and votes for it.
-pub async fn vote_for_version(
+pub(crate) async fn vote_for_version(
     node: &Arc<Node>,
     request: &Verified<VersionRequest>,
     quote: Option<ShownQuote>,
@@ -150,7 +150,7 @@ fn is_within_limit(node: &Node, from: NodeId, take: impl FnOnce(&PeerAllowance) 
 }
 
 /// Decides about an agent's request for a blind release, and reports two machines with one agent's key.
-pub fn decide_quorum(
+pub(crate) fn decide_quorum(
     node: &Node,
     view: &View,
     request: &Verified<QuorumRequest>,

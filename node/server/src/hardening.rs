@@ -5,7 +5,7 @@
 
 use nix::sys::resource::{Resource, getrlimit};
 
-pub use keymesh_wire::hardening::{Hardening, harden};
+pub use keymesh_wire::hardening::harden;
 
 /// Descriptors reserved for the disk, listening sockets and the asynchronous runtime.
 const DISK_DESCRIPTORS: u64 = 64;
@@ -17,7 +17,7 @@ const UNPROVEN_DESCRIPTORS: u64 = 128;
 /// The number of connections that the process can afford while it can still open files. A node that cannot open a file
 /// cannot store a statement, and ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Descriptors {
+pub(crate) struct Descriptors {
     /// The limit on open files.
     pub limit: u64,
     /// Connections at the door.
@@ -28,7 +28,7 @@ pub struct Descriptors {
 
 impl Descriptors {
     /// Distributes the descriptors that this process may currently open.
-    pub fn of_this_process() -> Self {
+    pub(crate) fn of_this_process() -> Self {
         // Linux always returns this limit. If it did not, assume the usual one.
         Self::share(getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft))
     }

@@ -70,7 +70,7 @@ impl Hardware {
     }
 
     /// Returns why the token computes nothing at the moment.
-    pub fn trouble(&self) -> Option<String> {
+    pub(crate) fn trouble(&self) -> Option<String> {
         lock(&self.trouble).clone()
     }
 

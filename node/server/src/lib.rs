@@ -15,7 +15,7 @@
 pub mod backup;
 pub mod clock;
 pub mod config;
-pub mod critical_tasks;
+mod critical_tasks;
 pub mod custodian;
 pub mod disk;
 pub mod doors;
@@ -39,11 +39,3 @@ pub use keymesh_listener::sockets;
 // A node must not contain the code that makes it misbehave on purpose.
 const _: () = assert!(!keymesh_mesh::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
 const _: () = assert!(!keymesh_client::mutant::COMPILED_IN, "a node must not be compiled with the feature `mutants`");
-
-/// The parts of large tenants that clients read.
-pub mod entries {
-    pub use keymesh_entries::*;
-
-    #[doc(hidden)]
-    pub use crate::node::document_query;
-}

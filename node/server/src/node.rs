@@ -4,18 +4,18 @@
 //! other.
 
 pub mod addresses;
-pub mod allowance;
-pub mod audit_search;
+pub(crate) mod allowance;
+pub(crate) mod audit_search;
 pub mod auditor;
 pub mod conditions;
 pub mod console;
 pub mod crash;
 pub mod custodian;
-pub mod document_query;
-pub mod ended_access;
+pub(crate) mod document_query;
+pub(crate) mod ended_access;
 pub mod entries;
 pub mod health;
-pub mod lockouts;
+pub(crate) mod lockouts;
 pub mod metrics;
 mod missed_releases;
 pub mod peers;
@@ -23,10 +23,10 @@ pub mod receipts;
 mod recent_votes;
 pub mod record_copies;
 pub mod relay;
-pub mod replies;
+pub(crate) mod replies;
 pub(crate) mod required_backup;
-pub mod responses;
-pub mod seats;
+pub(crate) mod responses;
+pub(crate) mod seats;
 pub mod warnings;
 
 use std::collections::BTreeMap;
@@ -253,7 +253,7 @@ impl Node {
     }
 
     /// Waits until the core has published the state on disk. Before that, nothing is known about the node.
-    pub async fn wait_for_view(&self) {
+    pub(crate) async fn wait_for_view(&self) {
         // This fails only if the node, which owns the sender, has been dropped.
         let _ = self.published.subscribe().wait_for(|count| *count > 0).await;
     }
@@ -300,7 +300,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::Unavailable`].
-    pub async fn send_query(&self, query: Command) -> Result<(), WireError> {
+    pub(crate) async fn send_query(&self, query: Command) -> Result<(), WireError> {
         if self.audit.blocks_core() {
             return Err(unavailable());
         }
@@ -311,7 +311,7 @@ impl Node {
     ///
     /// # Errors
     /// The core's error, or [`Code::Unavailable`] if there is no reply.
-    pub async fn input_with_reply(&self, input: impl FnOnce(ReplyTo) -> Input) -> Result<Submitted, WireError> {
+    pub(crate) async fn input_with_reply(&self, input: impl FnOnce(ReplyTo) -> Input) -> Result<Submitted, WireError> {
         // The core does not reply while it waits for its disk, so let the caller try another node at once.
         if self.audit.blocks_core() {
             return Err(unavailable());
@@ -334,7 +334,7 @@ impl Node {
 
     /// Returns why this node currently serves no agents, and how to fix it. For problems that only limit the node, see
     /// [`crate::runtime::health`].
-    pub fn not_serving_reason(&self) -> Option<String> {
+    pub(crate) fn not_serving_reason(&self) -> Option<String> {
         if self.stopping.load(Ordering::Relaxed) {
             return Some("the node is stopping".to_owned());
         }
@@ -359,7 +359,7 @@ impl Node {
     }
 
     /// Compares the clock with those of the peers. If the difference is too large, no key is released.
-    pub fn watch_clock(&self) {
+    pub(crate) fn watch_clock(&self) {
         let off = self.peers.clock_is_off(self.clock_tolerance);
         let was = self.clock_off.swap(off.is_some(), Ordering::Relaxed);
         match off {
@@ -376,7 +376,7 @@ impl Node {
     }
 
     /// Returns the values for `/metrics` that are measured on request, not counted.
-    pub fn gauges(&self) -> Gauges {
+    pub(crate) fn gauges(&self) -> Gauges {
         let peers = self.peers.all();
         let now = clock::now();
         let (view, space) = (self.view(), self.health.space());
@@ -414,7 +414,7 @@ impl Node {
     }
 
     /// Returns the progress of the continuous backup at each destination.
-    pub fn backup_progress(&self) -> Vec<BackupProgress> {
+    pub(crate) fn backup_progress(&self) -> Vec<BackupProgress> {
         self.backups.progress(clock::now().boot.since(self.started))
     }
 
@@ -422,7 +422,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::Unavailable`].
-    pub fn ensure_serving(&self) -> Result<(), WireError> {
+    pub(crate) fn ensure_serving(&self) -> Result<(), WireError> {
         if self.stopping.load(Ordering::Relaxed) || self.clock_off.load(Ordering::Relaxed) {
             return Err(WireError::new(Code::Unavailable, "this node currently releases no keys; ask another"));
         }

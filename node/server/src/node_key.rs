@@ -15,9 +15,9 @@
 //! no secret of its own.
 
 pub mod error;
-pub mod protected_file;
+pub(crate) mod protected_file;
 pub mod protection;
-pub mod rejected_pins;
+pub(crate) mod rejected_pins;
 pub mod token;
 
 use std::fs::{self, File};
@@ -40,7 +40,8 @@ use crate::keyfile::{self, KeyFileError, KeyKind};
 pub use error::NodeKeyError;
 use protection::CREDENTIALS;
 pub use protection::{NewProtection, Protection, SecretSource};
-pub use token::{TokenError, TokenKey};
+pub(crate) use token::TokenError;
+pub use token::TokenKey;
 
 /// Label of the key for shares that is derived from a plain key file.
 const DERIVED_SHARES: &[u8] = b"keymesh share slots v1";
@@ -71,7 +72,7 @@ impl NodeKey {
     ///
     /// # Errors
     /// [`DiskError`].
-    pub fn open_shares(&self, data: &DataDir) -> Result<Slots, DiskError> {
+    pub(crate) fn open_shares(&self, data: &DataDir) -> Result<Slots, DiskError> {
         let slots = data.slots(copy(&self.shares))?;
         let derived = self.identity.derive(DERIVED_SHARES);
         if !derived.ct_eq(&self.shares) {
@@ -118,7 +119,7 @@ pub fn inspect(path: &Path) -> Result<(NodeId, Option<Protection>), NodeKeyError
 ///
 /// # Errors
 /// [`NodeKeyError`].
-pub fn is_open_to_readers(path: &Path) -> Result<bool, NodeKeyError> {
+pub(crate) fn is_open_to_readers(path: &Path) -> Result<bool, NodeKeyError> {
     let credentials = std::env::var_os(CREDENTIALS).filter(|folder| !folder.is_empty());
     if credentials.is_some_and(|folder| path.starts_with(folder)) {
         return Ok(false);

@@ -46,7 +46,7 @@ impl Bucket {
     /// Returns when to retry for `amount` tokens that were not available. Each caller gets a later time than the
     /// previous one, at the rate at which the bucket refills, so that many refused callers do not return at the same
     /// time.
-    pub fn retry_after(&self, amount: u32) -> Duration {
+    pub(crate) fn retry_after(&self, amount: u32) -> Duration {
         let now = Instant::now();
         let takes =
             Duration::from_secs_f64((f64::from(amount) / f64::from(self.per_second)).min(MAX_WAIT.as_secs_f64()));
@@ -65,7 +65,7 @@ pub(crate) fn age(elapsed: Duration) -> BootTime {
 
 /// A limit for each user, and one for all together. So no user can exhaust the common one alone.
 #[derive(Debug)]
-pub struct SharedLimit<U> {
+pub(crate) struct SharedLimit<U> {
     each: (u32, u32),
     all: Bucket,
     /// The buckets that are not full.

@@ -38,7 +38,7 @@ impl Digests {
 }
 
 /// Returns the parts in which a node's state differs from the oracle's.
-pub fn differences(facts: &Facts, state: &DocumentState) -> Vec<String> {
+pub(crate) fn differences(facts: &Facts, state: &DocumentState) -> Vec<String> {
     let mut found = Vec::new();
     match state {
         DocumentState::Mesh(state) => {
@@ -236,7 +236,7 @@ fn names(state: &TenantState) -> BTreeMap<Named, BTreeSet<String>> {
 }
 
 /// Returns the differences between a node's descriptive fields and the oracle's.
-pub fn field_differences(facts: &Facts, shown: &Materialised) -> Vec<String> {
+pub(crate) fn field_differences(facts: &Facts, shown: &Materialised) -> Vec<String> {
     let mut fields = BTreeMap::new();
     shown.fields.iter().for_each(|(name, field)| collect(&mut vec![name.clone()], field, &mut fields));
     let mut found = Vec::new();

@@ -45,7 +45,7 @@ impl Durability {
 
     pub(super) fn on_observation(&mut self, context: &mut CheckContext<'_>, observation: &Observation<'_>) {
         match observation {
-            Observation::Acknowledged { node, statements, .. } if context.is_honest(*node) => {
+            Observation::Acknowledged { node, statements } if context.is_honest(*node) => {
                 let known = self.acknowledged.entry(*node).or_default();
                 for id in *statements {
                     if !context.model.holds(*node, id) {

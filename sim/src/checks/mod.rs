@@ -25,7 +25,7 @@ mod fleets;
 mod identity;
 mod placement;
 mod releases;
-pub mod restarts;
+pub(crate) mod restarts;
 mod revocations;
 mod tally;
 
@@ -87,17 +87,17 @@ pub struct Checks {
 
 impl Checks {
     /// Exempts a Byzantine node from the checks.
-    pub fn distrust(&mut self, node: usize) {
+    pub(crate) fn distrust(&mut self, node: usize) {
         self.byzantine.insert(node);
     }
 
     /// Registers the hash of genuine evidence. Custodians may vote only for registered evidence.
-    pub fn genuine(&mut self, evidence: BlobHash) {
+    pub(crate) fn genuine(&mut self, evidence: BlobHash) {
         self.identity.genuine(evidence);
     }
 
     /// Returns true if the checks apply to a node.
-    pub fn trusts(&self, node: usize) -> bool {
+    pub(crate) fn trusts(&self, node: usize) -> bool {
         !self.byzantine.contains(&node)
     }
 

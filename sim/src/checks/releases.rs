@@ -73,7 +73,7 @@ impl Releases {
             Observation::Clock { node, .. } => {
                 self.tampered.insert(node, context.at);
             }
-            Observation::Acknowledged { node, statements, .. } if context.is_honest(node) => {
+            Observation::Acknowledged { node, statements } if context.is_honest(node) => {
                 for id in statements {
                     if let Some(what) = context.model.unfit_seal(node, id) {
                         context.wrong.push(format!("I2: n{} accepts {id}, which is sealed to {what}", node + 1));

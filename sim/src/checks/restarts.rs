@@ -10,7 +10,7 @@ use keymesh_wire::time::WallTime;
 
 /// What a core had in memory, by document.
 #[derive(Debug)]
-pub struct Memory(BTreeMap<DocumentId, Loaded>);
+pub(crate) struct Memory(BTreeMap<DocumentId, Loaded>);
 
 /// One document, independent of the order of its statements and of what is archived.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Memory {
     }
 
     /// Returns the documents of which `replica` has the same statements and blocks, each with the parts that differ.
-    pub fn compare_with(&self, replica: &Replica) -> Vec<(DocumentId, Vec<&'static str>)> {
+    pub(crate) fn compare_with(&self, replica: &Replica) -> Vec<(DocumentId, Vec<&'static str>)> {
         let compare = |document: &Document| {
             let before = self.0.get(&document.id()).filter(|before| before.inputs == inputs(document))?;
             let Loaded { inputs: _, state, fingerprint, verdicts, awaited, blocks } = Loaded::of(document);

@@ -100,12 +100,12 @@ impl Company {
     }
 
     /// Returns people as `NAME=ID`.
-    pub fn with_ids(&mut self, names: &[&'static str]) -> Vec<String> {
+    pub(crate) fn with_ids(&mut self, names: &[&'static str]) -> Vec<String> {
         names.iter().map(|name| format!("{name}={}", self.person(name).principal)).collect()
     }
 
     /// Writes the mesh, the tenant and the present nodes to all contexts.
-    pub fn brief_all(&self) {
+    pub(crate) fn brief_all(&self) {
         self.people.keys().for_each(|name| self.brief(name));
     }
 
@@ -158,7 +158,7 @@ impl Company {
 
     /// Lets several people run an operation at the same time. It gets the place of its person. All start within `spread`
     /// milliseconds.
-    pub fn race<T: Send>(
+    pub(crate) fn race<T: Send>(
         &mut self,
         people: &[&'static str],
         spread: u64,

@@ -15,12 +15,12 @@ pub(super) struct Gaps {
 
 impl Gaps {
     /// Returns the number of lists that answers had so far.
-    pub fn lists(&self) -> usize {
+    pub(crate) fn lists(&self) -> usize {
         self.lists.len()
     }
 
     /// Chooses the element that all later answers lack.
-    pub fn choose(&mut self, list: usize, element: usize) {
+    pub(crate) fn choose(&mut self, list: usize, element: usize) {
         (self.list, self.element) = (list, element);
     }
 

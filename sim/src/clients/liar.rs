@@ -159,12 +159,12 @@ impl Liar {
     }
 
     /// Returns true if this node lies.
-    pub fn controls(&self, node: usize) -> bool {
+    pub(crate) fn controls(&self, node: usize) -> bool {
         node == self.node || self.allies.contains(&node)
     }
 
     /// Draws the element for the next [`Lie::Gap`].
-    pub fn draw_gap(&mut self) {
+    pub(crate) fn draw_gap(&mut self) {
         let list = draw::place(&mut self.rng, self.gaps.lists() + 1);
         self.gaps.choose(list, draw::place(&mut self.rng, 60));
     }
@@ -174,7 +174,7 @@ impl Liar {
     }
 
     /// Keeps the present state of a tenant for [`Lie::OldState`].
-    pub fn remember(&mut self, world: &World, tenant: TenantId) {
+    pub(crate) fn remember(&mut self, world: &World, tenant: TenantId) {
         let node = world.node(self.node);
         let statements = node.replica().and_then(|replica| replica.statements(&tenant.into()));
         self.past =

@@ -51,7 +51,7 @@ pub(super) enum Reported {
 }
 
 impl Operation {
-    pub fn perform(&self, env: &Env) -> Result<Reported, AdminError> {
+    pub(crate) fn perform(&self, env: &Env) -> Result<Reported, AdminError> {
         Ok(match self {
             Self::CreateKey { keyring, name } => {
                 let (path, material) = (format!("{keyring}/{name}"), Material::Generated(KeyBytes::Short));
@@ -86,7 +86,7 @@ impl Operation {
     }
 
     /// Returns the lies that can affect it.
-    pub fn lies(&self) -> &'static [Lie] {
+    pub(crate) fn lies(&self) -> &'static [Lie] {
         match self {
             Self::CreateKey { .. } | Self::RotateKey(_) | Self::RotateDue | Self::Revoke(_) => &Lie::TO_WRITERS,
             Self::ListKeys | Self::Snapshot(_) => &Lie::TO_READERS,
@@ -95,7 +95,11 @@ impl Operation {
     }
 
     /// Returns true if the operation may end with this error, or without one but unconfirmed.
-    pub fn may_fail(&self, error: Option<&AdminError>, Circumstances { lie, trouble, .. }: Circumstances) -> bool {
+    pub(crate) fn may_fail(
+        &self,
+        error: Option<&AdminError>,
+        Circumstances { lie, trouble, .. }: Circumstances,
+    ) -> bool {
         // Admins seal nothing while a custodian contradicts the others.
         let is_disputed = error
             .is_some_and(|error| matches!(error.kind, ErrorKind::Disagree | ErrorKind::StoppedAnswering))

@@ -42,7 +42,7 @@ impl Oracle {
     }
 
     /// Checks the statements that an admin sent, given the facts from `before` the operation.
-    pub fn check_sent(
+    pub(crate) fn check_sent(
         &mut self,
         world: &mut World,
         before: &Facts,
@@ -67,7 +67,7 @@ impl Oracle {
     }
 
     /// Checks a key that a machine accepted.
-    pub fn check_accepted(&self, world: &mut World, key: KeyId, version: VersionId, data: &[u8]) {
+    pub(crate) fn check_accepted(&self, world: &mut World, key: KeyId, version: VersionId, data: &[u8]) {
         let exists = self.facts(world).keys.get(&key).is_some_and(|key| key.versions.contains(&version));
         if !exists || !self.authored.contains(data) {
             world.violation(format!("I12: a machine accepts a version of {key} that no admin created"));
@@ -80,7 +80,7 @@ impl Oracle {
     }
 
     /// Checks a version that an operation reports as stored.
-    pub fn check_version(&mut self, world: &mut World, key: KeyId, version: VersionId) {
+    pub(crate) fn check_version(&mut self, world: &mut World, key: KeyId, version: VersionId) {
         let has_version = |facts: &Facts| facts.keys.get(&key).is_some_and(|key| key.versions.contains(&version));
         if !self.honest_facts(world).any(|facts| has_version(&facts)) {
             world.violation(format!("I12: an operation reports {version} of {key}, which no honest node has"));
@@ -93,7 +93,7 @@ impl Oracle {
     }
 
     /// Checks a version that a machine accepted as its own, given all random values of its process.
-    pub fn check_generated(
+    pub(crate) fn check_generated(
         &mut self,
         world: &mut World,
         (key, version): (KeyId, VersionId),
@@ -109,7 +109,7 @@ impl Oracle {
     }
 
     /// Checks the end of a membership that a machine accepted.
-    pub fn check_membership(&self, world: &mut World, instance: &str, until: WallTime) {
+    pub(crate) fn check_membership(&self, world: &mut World, instance: &str, until: WallTime) {
         let lasts = |facts: Arc<Facts>| facts.ends.iter().any(|((_, of), end)| of == instance && *end >= until);
         if !self.honest_facts(world).any(lasts) {
             world.violation(format!("I12: {instance} accepts a membership that no honest node has"));
@@ -117,14 +117,14 @@ impl Oracle {
     }
 
     /// Checks a revocation that an operation reports as stored.
-    pub fn check_revocation(&self, world: &mut World, subject: &Subject) {
+    pub(crate) fn check_revocation(&self, world: &mut World, subject: &Subject) {
         if !self.honest_facts(world).any(|facts| facts.is_revoked(subject)) {
             world.violation("I12: an operation reports a revocation that no honest node has");
         }
     }
 
     /// Checks the result of all attempts at an operation, given the facts from `before` the first.
-    pub fn check_completed(&self, world: &mut World, operation: &Operation, before: &Facts) {
+    pub(crate) fn check_completed(&self, world: &mut World, operation: &Operation, before: &Facts) {
         let after = self.facts(world);
         let added = |key: &KeyId| after.keys[key].versions.len() - before.keys[key].versions.len();
         let is_complete = match operation {

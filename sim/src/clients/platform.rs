@@ -156,7 +156,7 @@ impl Host {
     }
 
     /// Runs clients at the same time, each from a virtual time on. They take turns before each request and in each sleep.
-    pub fn run_together<T: Send>(
+    pub(crate) fn run_together<T: Send>(
         &self,
         starts: &[u64],
         client: impl Fn(usize, Arc<dyn Platform>) -> T + Sync,

@@ -219,7 +219,7 @@ impl Door<'_> {
     }
 
     /// Returns the response that carries a released key.
-    pub fn sealed(&mut self, asked: &Release, version: VersionId, key: &SecretBytes) -> Answer {
+    pub(crate) fn sealed(&mut self, asked: &Release, version: VersionId, key: &SecretBytes) -> Answer {
         let sealed = self.session.as_mut().ok_or_else(no_session)?.seal(&asked.request, key)?;
         let node = self.world.node(self.node);
         let audit = AuditRef { node: node.id(), sequence: node.disk.audit().len() as u64 };
@@ -258,7 +258,7 @@ impl Door<'_> {
         self.submitted(handle)
     }
 
-    pub fn info(&self) -> Result<NodeInfo, Failure> {
+    pub(crate) fn info(&self) -> Result<NodeInfo, Failure> {
         let view = self.view()?;
         Ok(NodeInfo {
             mesh: view.mesh,
@@ -327,7 +327,7 @@ impl Door<'_> {
         self.world.take_outcome(handle).filter(|_| is_in_time).ok_or(Failure::Silence)
     }
 
-    pub fn caller(&mut self, view: &Arc<View>) -> Option<Caller> {
+    pub(crate) fn caller(&mut self, view: &Arc<View>) -> Option<Caller> {
         let now = self.now().wall;
         Some(self.session.as_mut()?.caller(|| (view.clone(), now)))
     }

@@ -33,14 +33,14 @@ impl Turn {
     }
 
     /// Lets the clients run that continue before the time `at`.
-    pub fn pause_until(&self, at: u64) {
+    pub(crate) fn pause_until(&self, at: u64) {
         self.queue().waiting.insert((at, self.client));
         self.pass();
         self.wait();
     }
 
     /// Lets the next client run.
-    pub fn pass(&self) {
+    pub(crate) fn pass(&self) {
         let mut queue = self.queue();
         queue.running = queue.waiting.pop_first().map(|(_, client)| client);
         self.shared.1.notify_all();

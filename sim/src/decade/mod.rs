@@ -55,7 +55,7 @@ pub struct Arguments {
 }
 
 /// Drops a core, and returns the number of bytes that this frees.
-pub type Weigh = fn(Replica) -> usize;
+pub(crate) type Weigh = fn(Replica) -> usize;
 
 /// Runs the simulation and prints its figures. Returns true if all checks passed.
 ///

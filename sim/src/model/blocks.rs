@@ -78,28 +78,28 @@ impl Settled {
     }
 
     /// Returns the number of the block that a statement proposed.
-    pub fn number_of(&self, proposal: usize) -> Option<usize> {
+    pub(crate) fn number_of(&self, proposal: usize) -> Option<usize> {
         Some(self.blocks.iter().position(|(place, _)| *place == proposal)? + 1)
     }
 
     /// Returns true if the last block is the next one after those of `before`.
-    pub fn follows(&self, before: &Self) -> bool {
+    pub(crate) fn follows(&self, before: &Self) -> bool {
         self.blocks.split_last().is_some_and(|(_, earlier)| earlier == before.blocks)
     }
 
     /// Returns the time of the last of the first `blocks` blocks, or of all.
-    pub fn time_after(&self, blocks: Option<usize>) -> WallTime {
+    pub(crate) fn time_after(&self, blocks: Option<usize>) -> WallTime {
         let last = blocks.unwrap_or(self.blocks.len()).checked_sub(1);
         last.map_or(WallTime(0), |last| self.blocks[last].1)
     }
 
     /// Returns the time of the block that confirmed a proposal. The first block confirms none.
-    pub fn confirmed(&self, place: usize) -> Option<WallTime> {
+    pub(crate) fn confirmed(&self, place: usize) -> Option<WallTime> {
         self.effect.get(&place).filter(|block| **block > 1).map(|block| self.time_after(Some(*block)))
     }
 
     /// Returns the time of the block in which a proposal took effect.
-    pub fn took_effect(&self, place: usize) -> Option<WallTime> {
+    pub(crate) fn took_effect(&self, place: usize) -> Option<WallTime> {
         self.effect.get(&place).map(|block| self.time_after(Some(*block)))
     }
 
@@ -114,7 +114,7 @@ impl Settled {
     }
 
     /// Returns the nodes that a restore replaced.
-    pub fn left_behind(&self) -> impl Iterator<Item = &NodeId> {
+    pub(crate) fn left_behind(&self) -> impl Iterator<Item = &NodeId> {
         self.restored.iter().flat_map(|restored| &restored.left_behind)
     }
 
@@ -158,25 +158,25 @@ impl Settled {
 
     /// Returns the committees that could agree on the next block, as its proposal shows them: the usual ones, and those that
     /// replace lost ones.
-    pub fn possible_voters(&self, log: &StatementLog, proposal: usize) -> [Vec<CommitteeSpec>; 2] {
+    pub(crate) fn possible_voters(&self, log: &StatementLog, proposal: usize) -> [Vec<CommitteeSpec>; 2] {
         let lost = self.lost(log, log.ancestors(proposal));
         [self.voters.clone(), present_voters(log, self, &lost)]
     }
 
     /// Returns true if a signature is recent enough for a pending change.
-    pub fn is_fresh(&self, place: usize) -> bool {
+    pub(crate) fn is_fresh(&self, place: usize) -> bool {
         let (Some(block), Some((_, last))) = (self.since.get(&place), self.blocks.last()) else { return true };
         last.0 - self.time_after(Some(*block)).0.min(last.0) <= FRESH
     }
 
     /// Returns true if a signature is recent enough for a change that replaces voters.
-    pub fn is_recent(&self, log: &StatementLog, place: usize) -> bool {
+    pub(crate) fn is_recent(&self, log: &StatementLog, place: usize) -> bool {
         !self.is_at_level_3 || self.clock < self.end_of_signature(log, place)
     }
 
     /// Returns when a signature under a change that replaces voters ends. It was made at the time that it claims, or at that
     /// of its block, whichever is earlier.
-    pub fn end_of_signature(&self, log: &StatementLog, place: usize) -> WallTime {
+    pub(crate) fn end_of_signature(&self, log: &StatementLog, place: usize) -> WallTime {
         let claimed = log.at(place).time();
         let signed = self.since.get(&place).map_or(claimed, |block| self.time_after(Some(*block)).min(claimed));
         WallTime(signed.0.saturating_add(RECENT))
@@ -205,7 +205,7 @@ pub(super) fn growing(
 }
 
 /// Returns true for changes that take votes from nodes without a block.
-pub fn replaces_voters(body: &Body) -> bool {
+pub(crate) fn replaces_voters(body: &Body) -> bool {
     matches!(body, Body::DeclareLost(_) | Body::Restore(_))
 }
 

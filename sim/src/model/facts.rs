@@ -98,12 +98,12 @@ impl Committee {
     }
 
     /// Returns the epochs whose shares may be in use, the current one last.
-    pub fn in_use(&self) -> impl Iterator<Item = u32> + '_ {
+    pub(crate) fn in_use(&self) -> impl Iterator<Item = u32> + '_ {
         self.unclosed.iter().copied().chain([self.epoch])
     }
 
     /// Returns the members of the sharings that may be in use.
-    pub fn specs_in_use(&self) -> impl Iterator<Item = &CommitteeSpec> {
+    pub(crate) fn specs_in_use(&self) -> impl Iterator<Item = &CommitteeSpec> {
         self.in_use().map(|epoch| &self.sharings[epoch as usize])
     }
 }
@@ -119,7 +119,7 @@ pub struct Denial {
 }
 
 /// The statements that prove two machines, each with the only key that it withholds, or None if it withholds all keys.
-pub type Forks = BTreeMap<StatementId, Option<KeyId>>;
+pub(crate) type Forks = BTreeMap<StatementId, Option<KeyId>>;
 
 /// An emergency stop of releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -329,35 +329,35 @@ impl Facts {
     }
 
     /// Derives only the roots from the known statements.
-    pub fn roots_of(log: &StatementLog, rights: &Rights<'_>) -> BTreeMap<RootId, Root> {
+    pub(crate) fn roots_of(log: &StatementLog, rights: &Rights<'_>) -> BTreeMap<RootId, Root> {
         Reading { log, rights }.roots()
     }
 
     /// Returns the instance to which an agent's key is bound for the keys of a root, if there is exactly one.
-    pub fn instance_of(&self, agent: &PrincipalId, root: &RootId) -> Option<&InstanceFacts> {
+    pub(crate) fn instance_of(&self, agent: &PrincipalId, root: &RootId) -> Option<&InstanceFacts> {
         let mut bound = self.bound.iter().filter(|((of, _), (who, _))| of == root && who == agent);
         let only = bound.next();
         only.filter(|_| bound.next().is_none()).map(|(_, (_, facts))| facts)
     }
 
-    pub fn is_revoked(&self, subject: &Subject) -> bool {
+    pub(crate) fn is_revoked(&self, subject: &Subject) -> bool {
         self.denials.values().any(|denial| denial.subject == *subject)
     }
 
     /// Returns true if two machines use an agent's key, and that withholds this key.
-    pub fn is_held(&self, agent: &PrincipalId, key: &KeyId) -> bool {
+    pub(crate) fn is_held(&self, agent: &PrincipalId, key: &KeyId) -> bool {
         let mut forks = self.histories.get(agent).into_iter().flat_map(|(_, forks)| forks.values());
         forks.any(|only| only.is_none_or(|only| only == *key))
     }
 
     /// Returns true if an agent's key is or was revoked.
-    pub fn was_revoked(&self, agent: &PrincipalId) -> bool {
+    pub(crate) fn was_revoked(&self, agent: &PrincipalId) -> bool {
         let agent = Subject::Agent(*agent);
         self.lifted.contains(&agent) || self.is_revoked(&agent)
     }
 
     /// Like [`Facts::was_revoked`], but includes revocations whose authors have lost the right to revoke since.
-    pub fn was_ever_revoked(&self, agent: &PrincipalId) -> bool {
+    pub(crate) fn was_ever_revoked(&self, agent: &PrincipalId) -> bool {
         self.was_revoked(agent) || self.voided.contains(&Subject::Agent(*agent))
     }
 
@@ -379,7 +379,7 @@ impl Facts {
     }
 
     /// Returns the halt that stops the releases of a keyring's keys at a node's time.
-    pub fn halt_of(&self, keyring: &KeyringId, now: WallTime) -> Option<StatementId> {
+    pub(crate) fn halt_of(&self, keyring: &KeyringId, now: WallTime) -> Option<StatementId> {
         let stops = |(scope, halt): &(&Scope, &Halt)| {
             halt.until.is_none_or(|until| now < until) && self.contains(scope, &Scope::Keyring(*keyring))
         };
@@ -387,12 +387,12 @@ impl Facts {
     }
 
     /// Returns true if this statement halts releases until admins lift the halt.
-    pub fn has_lasting_halt(&self, statement: &StatementId) -> bool {
+    pub(crate) fn has_lasting_halt(&self, statement: &StatementId) -> bool {
         self.halts.values().any(|halt| halt.statement == *statement && halt.until.is_none())
     }
 
     /// Returns a namespace and all its ancestors.
-    pub fn around(&self, namespace: NamespaceId) -> Vec<NamespaceId> {
+    pub(crate) fn around(&self, namespace: NamespaceId) -> Vec<NamespaceId> {
         let mut path = vec![namespace];
         while let Some(Some(Some(parent))) = path.last().map(|last| self.namespaces.get(last))
             && !path.contains(parent)
@@ -404,7 +404,7 @@ impl Facts {
 }
 
 /// Returns true if a denial applies to an agent, its instance or its fleet.
-pub fn is_about(subject: &Subject, agent: &PrincipalId, machine: Option<&InstanceFacts>) -> bool {
+pub(crate) fn is_about(subject: &Subject, agent: &PrincipalId, machine: Option<&InstanceFacts>) -> bool {
     match subject {
         Subject::Agent(denied) => denied == agent,
         Subject::Instance(denied) => machine.is_some_and(|machine| machine.instance == *denied),
@@ -815,7 +815,7 @@ impl Reading<'_, '_> {
 
 /// I6: returns true if every live root has a committee in which, for every sharing that may be in use, n − t + 1 + f
 /// members are among the holders.
-pub fn is_effective<'r>(roots: impl Iterator<Item = &'r Root>, holders: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn is_effective<'r>(roots: impl Iterator<Item = &'r Root>, holders: &BTreeSet<NodeId>) -> bool {
     let enough = |spec: &CommitteeSpec| {
         let members: BTreeSet<NodeId> = spec.members.iter().copied().collect();
         let (n, t, f) = (spec.members.len(), usize::from(spec.threshold), usize::from(spec.faults));

@@ -36,12 +36,12 @@ pub struct Generation {
 
 impl Generation {
     /// Returns true if a node other than its creator opened it.
-    pub fn is_attested(&self) -> bool {
+    pub(crate) fn is_attested(&self) -> bool {
         self.readers.iter().any(|reader| *reader != self.creator)
     }
 
     /// Returns true if no expelled principal could read it and no node ever accused it.
-    pub fn is_fit(&self) -> bool {
+    pub(crate) fn is_fit(&self) -> bool {
         self.expelled.is_empty() && self.accusers.is_empty()
     }
 }

@@ -12,12 +12,12 @@ pub mod blocks;
 mod certificates;
 pub(crate) mod epochs;
 pub mod facts;
-pub mod generations;
-pub mod restores;
+pub(crate) mod generations;
+pub(crate) mod restores;
 pub mod rights;
 pub mod roles;
-pub mod statement_log;
-pub mod succession;
+pub(crate) mod statement_log;
+pub(crate) mod succession;
 mod voters;
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ pub struct Rule {
 
 /// The reason why a release is forbidden.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Reason {
+pub(crate) enum Reason {
     /// The node does not host the tenant.
     NoTenant,
     /// The agent's key is not bound to exactly one instance.
@@ -117,7 +117,7 @@ pub enum Reason {
 
 impl Reason {
     /// Returns the invariant that a release despite this reason would violate.
-    pub fn invariant(&self) -> &'static str {
+    pub(crate) fn invariant(&self) -> &'static str {
         match self {
             Self::Denied(_) | Self::State(_) | Self::Halted(_) | Self::Expired => "I4",
             Self::Held => "I9",
@@ -202,12 +202,12 @@ impl Model {
     }
 
     /// Registers the data of a key's version.
-    pub fn planted(&mut self, key: KeyId, version: VersionId, data: &[u8]) {
+    pub(crate) fn planted(&mut self, key: KeyId, version: VersionId, data: &[u8]) {
         self.planted.entry(key).or_default().insert(version, data.to_vec());
     }
 
     /// Records which first block of the mesh an operator authenticated to a node, according to its disk.
-    pub fn first_block(&mut self, node: usize, block: Option<StatementId>) {
+    pub(crate) fn first_block(&mut self, node: usize, block: Option<StatementId>) {
         self.authentic.remove(&node);
         self.authentic.extend(block.map(|block| (node, block)));
     }
@@ -247,7 +247,7 @@ impl Model {
     }
 
     /// Returns true if a statement is on a node's disk.
-    pub fn holds(&self, node: usize, id: &StatementId) -> bool {
+    pub(crate) fn holds(&self, node: usize, id: &StatementId) -> bool {
         self.find(id).is_some_and(|(document, place)| self.disk(node, &document).is_some_and(|disk| disk.has(place)))
     }
 
@@ -284,12 +284,12 @@ impl Model {
 
     /// Returns the facts that follow from a set of a document's statements. The set must contain the genesis and the
     /// parents of all its statements.
-    pub fn meaning(&self, document: &DocumentId, set: &Set) -> Option<Arc<Facts>> {
+    pub(crate) fn meaning(&self, document: &DocumentId, set: &Set) -> Option<Arc<Facts>> {
         self.meaning_to(None, document, set)
     }
 
     /// Like [`Model::meaning`], for a certain node, which trusts its own statement about the first block.
-    pub fn meaning_to(&self, node: Option<usize>, document: &DocumentId, set: &Set) -> Option<Arc<Facts>> {
+    pub(crate) fn meaning_to(&self, node: Option<usize>, document: &DocumentId, set: &Set) -> Option<Arc<Facts>> {
         let document = self.documents.get(document).filter(|_| set.has(0))?;
         let key = (self.trust(node), set.clone());
         if let Some(known) = document.facts.borrow().get(&key) {
@@ -333,7 +333,7 @@ impl Model {
     }
 
     /// Returns the facts that followed from a node's disk before it stored its last statement.
-    pub fn facts_before(&self, node: usize, last: &CheckedStatement) -> Option<Arc<Facts>> {
+    pub(crate) fn facts_before(&self, node: usize, last: &CheckedStatement) -> Option<Arc<Facts>> {
         let ((document, last), mut earlier) = (self.find(&last.id())?, Set::default());
         for place in self.disk(node, &document)?.places().filter(|place| *place != last) {
             earlier.insert(place);
@@ -342,7 +342,7 @@ impl Model {
     }
 
     /// Returns the facts that follow from all disks together.
-    pub fn all_facts(&self, document: &DocumentId) -> Option<Arc<Facts>> {
+    pub(crate) fn all_facts(&self, document: &DocumentId) -> Option<Arc<Facts>> {
         self.meaning(document, &self.on_any_disk(document))
     }
 
@@ -360,18 +360,18 @@ impl Model {
     }
 
     /// Returns true if, according to the disk of node `at`, a node is a member of the mesh and placed by a tenant.
-    pub fn is_counted(&self, at: usize, tenant: &Facts, node: &NodeId) -> bool {
+    pub(crate) fn is_counted(&self, at: usize, tenant: &Facts, node: &NodeId) -> bool {
         let mesh = tenant.mesh.and_then(|mesh| self.facts(at, &mesh.into()));
         mesh.is_some_and(|mesh| mesh.members.contains(node)) && tenant.nodes.contains_key(node)
     }
 
     /// Returns true if, according to the disk of node `at`, a node may lease a tenant's keyrings.
-    pub fn may_lease(&self, at: usize, tenant: &Facts, node: &NodeId) -> bool {
+    pub(crate) fn may_lease(&self, at: usize, tenant: &Facts, node: &NodeId) -> bool {
         self.is_counted(at, tenant, node) && tenant.nodes.get(node).is_some_and(|placement| placement.lessee)
     }
 
     /// Returns true if any statement of a tenant's document places a node, valid or not.
-    pub fn was_ever_placed(&self, document: &DocumentId, node: &NodeId) -> bool {
+    pub(crate) fn was_ever_placed(&self, document: &DocumentId, node: &NodeId) -> bool {
         let Some(log) = self.log(document) else { return false };
         let first = matches!(log.body(0), Some(Body::TenantGenesis(genesis))
             if genesis.nodes.iter().any(|placement| placement.node == *node));
@@ -382,7 +382,13 @@ impl Model {
     }
 
     /// Returns the halt that stops the releases of a keyring's keys, from the contents of a node's disk and its clock.
-    pub fn halt_of(&self, node: usize, tenant: &Facts, keyring: &KeyringId, now: WallTime) -> Option<StatementId> {
+    pub(crate) fn halt_of(
+        &self,
+        node: usize,
+        tenant: &Facts,
+        keyring: &KeyringId,
+        now: WallTime,
+    ) -> Option<StatementId> {
         let mesh = tenant.mesh.and_then(|mesh| self.facts(node, &mesh.into()));
         // A halt of the mesh has an end only while it lacks a second operator.
         let of_all = mesh.and_then(|mesh| mesh.halts.values().find(|halt| halt.until.is_none()).copied());
@@ -390,12 +396,12 @@ impl Model {
     }
 
     /// Evaluates a release from the contents of the releasing node's disk and its clock.
-    pub fn evaluate(&self, node: usize, wish: &ReleaseAttempt, now: WallTime) -> Verdict {
+    pub(crate) fn evaluate(&self, node: usize, wish: &ReleaseAttempt, now: WallTime) -> Verdict {
         self.evaluate_for(node, wish, now, None)
     }
 
     /// Evaluates a gateway's use of a key for one of its clients.
-    pub fn evaluate_use(&self, node: usize, request: &GatewayRequest, now: WallTime) -> Verdict {
+    pub(crate) fn evaluate_use(&self, node: usize, request: &GatewayRequest, now: WallTime) -> Verdict {
         let GatewayRequest { agent, tenant, key, .. } = *request;
         self.evaluate_for(node, &ReleaseAttempt { agent, tenant, key, blind: true }, now, Some(request))
     }
@@ -526,7 +532,7 @@ impl Model {
     }
 
     /// Returns the reason why a node should have rejected a statement that seals a version to the wrong generation.
-    pub fn unfit_seal(&self, node: usize, id: &StatementId) -> Option<&'static str> {
+    pub(crate) fn unfit_seal(&self, node: usize, id: &StatementId) -> Option<&'static str> {
         let statement = self.statement(id)?;
         let (keyring, version) = match statement.body()? {
             Body::CreateKey(new) => (new.keyring, &new.version),
@@ -563,7 +569,7 @@ impl Model {
     }
 
     /// Returns the key for which a version was registered.
-    pub fn key_of(&self, version: &VersionId) -> Option<KeyId> {
+    pub(crate) fn key_of(&self, version: &VersionId) -> Option<KeyId> {
         self.planted.iter().find(|(_, versions)| versions.contains_key(version)).map(|(key, _)| *key)
     }
 

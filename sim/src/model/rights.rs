@@ -93,7 +93,7 @@ fn needs(body: &Body) -> Needs {
 }
 
 /// Returns true if a kind of statement widens rights or cannot be undone, so that it waits for a block.
-pub fn widens(body: &Body) -> bool {
+pub(crate) fn widens(body: &Body) -> bool {
     let takes_away = matches!(
         body,
         Body::RemoveAdmin(_) | Body::DisplaceNode(_) | Body::RemoveNode(_) | Body::DeclareLost(_) | Body::Restore(_)
@@ -120,12 +120,12 @@ pub struct Memory {
 
 impl Memory {
     /// Returns the result of a block with this number and proposal.
-    pub fn settled(&self, number: usize, block: usize) -> Option<Arc<Settled>> {
+    pub(crate) fn settled(&self, number: usize, block: usize) -> Option<Arc<Settled>> {
         self.settled.get(&(number, block)).cloned()
     }
 
     /// Caches the result of a block.
-    pub fn remember(&mut self, number: usize, block: usize, settled: Arc<Settled>) {
+    pub(crate) fn remember(&mut self, number: usize, block: usize, settled: Arc<Settled>) {
         self.settled.insert((number, block), settled);
     }
 }
@@ -215,7 +215,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the known statements of a kind.
-    pub fn known_of(&self, kind: &str) -> impl Iterator<Item = usize> + use<'s> {
+    pub(crate) fn known_of(&self, kind: &str) -> impl Iterator<Item = usize> + use<'s> {
         let known = self.known;
         self.log.of_kind(kind).filter(|place| known.has(*place)).collect::<Vec<_>>().into_iter()
     }
@@ -287,12 +287,12 @@ impl<'s> Rights<'s> {
     // ---- results for everything that is known ----
 
     /// Returns true if the author of a known statement had the right to it.
-    pub fn is_rightful(&self, place: usize) -> bool {
+    pub(crate) fn is_rightful(&self, place: usize) -> bool {
         self.holds(LAST, place)
     }
 
     /// Returns true if the author of a known statement had the right to it, or would have had it without any denial.
-    pub fn was_ever_rightful(&self, place: usize) -> bool {
+    pub(crate) fn was_ever_rightful(&self, place: usize) -> bool {
         match &self.settled {
             Some(settled) if settled.finals.has(place) => settled.ever.contains(&place),
             _ => self.holds(0, place) || self.holds(LAST, place),
@@ -300,7 +300,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if a statement counts only because its author had the right to it according to its ancestors.
-    pub fn is_late(&self, place: usize) -> bool {
+    pub(crate) fn is_late(&self, place: usize) -> bool {
         match self.settled.as_ref().filter(|settled| settled.finals.has(place)) {
             Some(settled) => settled.counting.get(&place) == Some(&true),
             None => self.holds(LAST, place) && !self.has_the_right(LAST, place),
@@ -308,17 +308,17 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if there is a block.
-    pub fn has_blocks(&self) -> bool {
+    pub(crate) fn has_blocks(&self) -> bool {
         self.settled.is_some()
     }
 
     /// Returns true if a statement needs endorsements of its own.
-    pub fn is_proposal(&self, place: usize) -> bool {
+    pub(crate) fn is_proposal(&self, place: usize) -> bool {
         !self.log.at(place).is_step() && self.log.body(place).is_some_and(|body| needs(body) != Needs::One)
     }
 
     /// Returns true if enough of the current admins support a proposal, so that only a block is missing.
-    pub fn is_agreed(&self, place: usize) -> bool {
+    pub(crate) fn is_agreed(&self, place: usize) -> bool {
         if self.log.is_of_change(place) {
             return self.is_agreed_change(place);
         }
@@ -328,7 +328,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if enough of the admins after the last block support a proposal.
-    pub fn has_enough(&self, place: usize) -> bool {
+    pub(crate) fn has_enough(&self, place: usize) -> bool {
         self.is_backed(self.now(), place)
     }
 
@@ -435,7 +435,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if a principal is an admin, even a suspended one, or may create keyrings in a namespace.
-    pub fn rules(&self, who: &PrincipalId, namespace: NamespaceId) -> bool {
+    pub(crate) fn rules(&self, who: &PrincipalId, namespace: NamespaceId) -> bool {
         self.admins_from(self.now()).contains(who)
             || self.may(self.now(), who, Role::KeyringMaker, Scope::Namespace(namespace))
     }
@@ -446,12 +446,12 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if a known statement is valid, regardless of its support.
-    pub fn is_counted(&self, place: usize) -> bool {
+    pub(crate) fn is_counted(&self, place: usize) -> bool {
         self.known.has(place) && self.is_rightful(place)
     }
 
     /// Returns true if a known, valid statement lacks support and was not withdrawn.
-    pub fn waits(&self, place: usize) -> bool {
+    pub(crate) fn waits(&self, place: usize) -> bool {
         if self.log.is_of_change(place) {
             let first = || self.equal_changes(place).into_iter().min_by_key(|proposal| self.log.id(*proposal));
             return self.is_proposal(place) && first() == Some(place);
@@ -470,7 +470,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the number of admins that a statement's author had seen.
-    pub fn admins_before(&self, place: usize) -> usize {
+    pub(crate) fn admins_before(&self, place: usize) -> usize {
         self.admins_from(self.before(LAST, place)).len()
     }
 
@@ -495,7 +495,7 @@ impl<'s> Rights<'s> {
 
     /// Returns the sets of lost custodians with which votes on epochs and machines may be counted: the present one and, from
     /// level 5 on, the one after each earlier declaration.
-    pub fn losses(&self) -> Vec<BTreeSet<NodeId>> {
+    pub(crate) fn losses(&self) -> Vec<BTreeSet<NodeId>> {
         let mut earlier: Vec<usize> = self.declarations().filter(|_| self.is_at_level_5()).collect();
         earlier.sort_by_key(|place| (self.in_effect_since(*place), self.log.height(*place), self.log.id(*place)));
         [growing(self.log, BTreeSet::new(), earlier.into_iter()), vec![self.lost()]].concat()
@@ -509,12 +509,12 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the restore that the document followed.
-    pub fn restored(&self) -> Option<&Restored> {
+    pub(crate) fn restored(&self) -> Option<&Restored> {
         self.settled.as_ref()?.restored.as_ref()
     }
 
     /// Returns the reshares in effect in which recovery holders deal, the last decision at the end.
-    pub fn recoveries(&self) -> BTreeSet<(u64, StatementId)> {
+    pub(crate) fn recoveries(&self) -> BTreeSet<(u64, StatementId)> {
         let recovers = |place: &usize| match self.log.body(*place) {
             Some(Body::ReshareRoot(change)) => change.recovery.is_some(),
             _ => false,
@@ -524,28 +524,28 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the number of admins that a guarded change needs.
-    pub fn endorsements(&self) -> usize {
+    pub(crate) fn endorsements(&self) -> usize {
         self.needed_endorsements(self.now())
     }
 
     /// Returns the time of the block in which a proposal took effect.
-    pub fn took_effect(&self, place: usize) -> Option<WallTime> {
+    pub(crate) fn took_effect(&self, place: usize) -> Option<WallTime> {
         self.settled.as_ref().and_then(|settled| settled.took_effect(place))
     }
 
     /// Returns the number of the block in which a proposal took effect.
-    pub fn in_effect_since(&self, place: usize) -> Option<usize> {
+    pub(crate) fn in_effect_since(&self, place: usize) -> Option<usize> {
         self.settled.as_ref()?.effect.get(&place).copied()
     }
 
     /// Returns the time of the block that made a statement final.
-    pub fn final_since(&self, place: usize) -> Option<WallTime> {
+    pub(crate) fn final_since(&self, place: usize) -> Option<WallTime> {
         let settled = self.settled.as_ref()?;
         Some(settled.time_after(Some(*settled.since.get(&place)?)))
     }
 
     /// From level 5 on, keeps those of several creations with one id that became final first.
-    pub fn of_earliest_block(&self, mut made: Vec<usize>) -> Vec<usize> {
+    pub(crate) fn of_earliest_block(&self, mut made: Vec<usize>) -> Vec<usize> {
         let block = |place: &usize| self.settled.as_ref().and_then(|settled| settled.since.get(place).copied());
         let earliest = made.iter().filter_map(block).min();
         made.retain(|place| !self.is_at_level_5() || block(place) == earliest);
@@ -553,12 +553,12 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the time of the last block.
-    pub fn clock(&self) -> WallTime {
+    pub(crate) fn clock(&self) -> WallTime {
         self.time(self.now())
     }
 
     /// Returns the time at which custodians confirmed a proposal.
-    pub fn confirmed(&self, place: usize) -> Option<WallTime> {
+    pub(crate) fn confirmed(&self, place: usize) -> Option<WallTime> {
         self.settled.as_ref().and_then(|settled| settled.confirmed(place))
     }
 
@@ -568,7 +568,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the known statements of a newer level whose authors have a right in the document.
-    pub fn unknown_statements(&self) -> Vec<usize> {
+    pub(crate) fn unknown_statements(&self) -> Vec<usize> {
         let heeded = |place: usize| {
             let (from, who) = (self.before(LAST, place), self.log.author(place));
             let holds_a_role = || self.grants_from(from).iter().any(|given| given.what.0 == who);
@@ -735,7 +735,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if the admins adopted this level or a higher one.
-    pub fn has_adopted(&self, level: Level) -> bool {
+    pub(crate) fn has_adopted(&self, level: Level) -> bool {
         let adopts = |place: &usize| matches!(self.log.body(*place), Some(Body::AdoptLevel(new)) if *new >= level);
         self.known_of("adopt-level").any(|place| adopts(&place) && self.counts(place))
     }

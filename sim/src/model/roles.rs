@@ -33,7 +33,7 @@ impl<'s> Rights<'s> {
 
     /// Returns the person who answers for the holder of a role: the first one in the chain of delegations, whom the
     /// admins chose. `held` are the roles in effect.
-    pub fn sponsor(&self, given: &RoleAssignment, held: &[RoleAssignment]) -> PrincipalId {
+    pub(crate) fn sponsor(&self, given: &RoleAssignment, held: &[RoleAssignment]) -> PrincipalId {
         let (who, role, scope) = given.what;
         let (now, giver) = (self.now(), self.log.author(given.place));
         if !self.is_personal(now.stage, given.place) || giver == who {
@@ -242,7 +242,7 @@ impl<'s> Rights<'s> {
 }
 
 /// Returns the roles that a statement grants.
-pub fn given_by(place: usize, body: Option<&Body>) -> Vec<RoleAssignment> {
+pub(crate) fn given_by(place: usize, body: Option<&Body>) -> Vec<RoleAssignment> {
     let all = |principal: PrincipalId, roles: &[Role], scope: Scope, until: Option<WallTime>| {
         roles.iter().map(|role| RoleAssignment { place, what: (principal, *role, scope), until }).collect()
     };
@@ -255,7 +255,7 @@ pub fn given_by(place: usize, body: Option<&Body>) -> Vec<RoleAssignment> {
 }
 
 /// Returns the name that a statement gives to the holder of its roles.
-pub fn name_in(body: Option<&Body>) -> &str {
+pub(crate) fn name_in(body: Option<&Body>) -> &str {
     match body {
         Some(Body::Grant(new)) => &new.name,
         Some(Body::Delegate(new)) => &new.name,
@@ -265,7 +265,7 @@ pub fn name_in(body: Option<&Body>) -> &str {
 }
 
 /// Returns the role that a statement revokes.
-pub fn taken(body: Option<&Body>) -> Option<(PrincipalId, Role, Scope)> {
+pub(crate) fn taken(body: Option<&Body>) -> Option<(PrincipalId, Role, Scope)> {
     match body {
         Some(Body::RevokeGrant(gone)) => Some((gone.principal, gone.role, gone.scope)),
         _ => None,

@@ -10,7 +10,7 @@ use keymesh_wire::kinds::Order;
 use keymesh_wire::statement::CheckedStatement;
 
 /// The kind under which statements are listed that this software does not understand.
-pub const STRANGE: &str = "strange";
+pub(crate) const STRANGE: &str = "strange";
 
 /// A set of indices into a log. Equal sets are equal values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,13 +38,13 @@ impl Set {
     }
 
     /// Returns true if two sets have the same elements among those of a third one.
-    pub fn agrees_with(&self, other: &Self, among: &Self) -> bool {
+    pub(crate) fn agrees_with(&self, other: &Self, among: &Self) -> bool {
         let word = |set: &Self, at: usize| set.0.get(at).copied().unwrap_or(0);
         among.0.iter().enumerate().all(|(at, bits)| (word(self, at) ^ word(other, at)) & bits == 0)
     }
 
     /// Returns the indices in ascending order.
-    pub fn places(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn places(&self) -> impl Iterator<Item = usize> {
         let words = self.0.iter().enumerate();
         words.flat_map(|(word, bits)| (0..64).filter(move |bit| bits & (1 << bit) != 0).map(move |bit| word * 64 + bit))
     }
@@ -153,7 +153,7 @@ impl StatementLog {
     }
 
     /// Returns true for a step, and for the proposal of a change.
-    pub fn is_of_change(&self, place: usize) -> bool {
+    pub(crate) fn is_of_change(&self, place: usize) -> bool {
         matches!(self.at(place).signed_body(), Some(Body::Step(_) | Body::ProposeChange(_)))
     }
 
@@ -166,12 +166,12 @@ impl StatementLog {
     }
 
     /// Returns all ancestors of a statement.
-    pub fn ancestors(&self, place: usize) -> &Set {
+    pub(crate) fn ancestors(&self, place: usize) -> &Set {
         &self.pasts[place]
     }
 
     /// Returns the length of the longest path from the genesis to a statement.
-    pub fn height(&self, place: usize) -> u64 {
+    pub(crate) fn height(&self, place: usize) -> u64 {
         self.heights[place]
     }
 
@@ -186,33 +186,33 @@ impl StatementLog {
     }
 
     /// Returns the statements of a kind.
-    pub fn of_kind(&self, kind: &str) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn of_kind(&self, kind: &str) -> impl Iterator<Item = usize> + '_ {
         self.kinds.get(kind).into_iter().flatten().copied()
     }
 
     /// Returns the messages about the block with this number.
-    pub fn about_block(&self, number: u32) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn about_block(&self, number: u32) -> impl Iterator<Item = usize> + '_ {
         self.blocks.get(&number).into_iter().flatten().copied()
     }
 
     /// Returns true if the authors of two statements had seen the same rights: the same statements except votes, keys
     /// and others of which there are many.
-    pub fn saw_the_same(&self, one: usize, other: usize) -> bool {
+    pub(crate) fn saw_the_same(&self, one: usize, other: usize) -> bool {
         self.pasts[one].agrees_with(&self.pasts[other], &self.pivotal)
     }
 
     /// Returns the statements that withdraw a proposal or an endorsement and have it as an ancestor.
-    pub fn withdrawals(&self, target: usize) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn withdrawals(&self, target: usize) -> impl Iterator<Item = usize> + '_ {
         self.withdrawals.get(&target).into_iter().flatten().copied()
     }
 
     /// Returns the endorsements of a proposal that have it as an ancestor.
-    pub fn endorsements(&self, proposal: usize) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn endorsements(&self, proposal: usize) -> impl Iterator<Item = usize> + '_ {
         self.endorsements.get(&proposal).into_iter().flatten().copied()
     }
 
     /// Returns the statements that create the keyring with this id.
-    pub fn creators_of_keyring(&self, keyring: &KeyringId) -> impl Iterator<Item = usize> + '_ {
+    pub(crate) fn creators_of_keyring(&self, keyring: &KeyringId) -> impl Iterator<Item = usize> + '_ {
         self.keyrings.get(keyring).into_iter().flatten().copied()
     }
 

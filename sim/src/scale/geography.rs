@@ -21,7 +21,7 @@ pub fn zone(place: usize) -> usize {
 }
 
 /// Returns true if a node is overseas, which applies to every other zone. Partitions separate these from the rest.
-pub fn is_far(place: usize) -> bool {
+pub(crate) fn is_far(place: usize) -> bool {
     zone(place) % 2 == 1
 }
 
@@ -38,7 +38,7 @@ pub fn latency(from: usize, to: usize, rng: &mut impl Rng) -> u64 {
 }
 
 /// Returns the one-way diameter of the mesh: the maximum latency between any two of `nodes`, in microseconds.
-pub fn diameter(nodes: usize) -> u64 {
+pub(crate) fn diameter(nodes: usize) -> u64 {
     let zones = nodes.min(ZONES.len());
     let pairs = (0..zones).flat_map(|a| (0..zones).map(move |b| distance(a, b)));
     pairs.max().map_or(0, |least| least + least / LATE)

@@ -79,24 +79,24 @@ pub struct Heal {
 
 impl Heal {
     /// Returns the bytes for each pair of nodes, assuming that every node reconciles with one on the other side.
-    pub fn per_pair(&self, nodes: usize) -> u64 {
+    pub(crate) fn per_pair(&self, nodes: usize) -> u64 {
         self.sent.bytes * 2 / nodes as u64
     }
 }
 
 impl Figures {
     /// Divides a total by the number of nodes.
-    pub fn each(&self, total: u64) -> f64 {
+    pub(crate) fn each(&self, total: u64) -> f64 {
         total as f64 / self.plan.nodes as f64
     }
 
     /// Converts a time to multiples of the diameter.
-    pub fn diameters(&self, time: u64) -> f64 {
+    pub(crate) fn diameters(&self, time: u64) -> f64 {
         time as f64 / self.diameter as f64
     }
 
     /// Returns the traffic of one node for a statement, as a multiple of the statement's size.
-    pub fn multiple(&self) -> f64 {
+    pub(crate) fn multiple(&self) -> f64 {
         self.each(self.spread.sent.bytes) / self.spread.size as f64
     }
 

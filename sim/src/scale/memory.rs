@@ -31,7 +31,7 @@ const PAGE: u64 = 4096;
 
 /// Replicas that stay alive, so that later ones do not reuse their memory.
 #[derive(Debug, Default)]
-pub struct Kept(Vec<Replica>);
+pub(crate) struct Kept(Vec<Replica>);
 
 fn resident() -> Option<u64> {
     let pages = fs::read_to_string("/proc/self/statm").ok()?;

@@ -21,8 +21,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-pub use measure::{Figures, Heal, Plan, Spreading, measure};
-pub use tally::Count;
+pub(crate) use measure::Heal;
+pub use measure::{Figures, Plan, measure};
 
 /// The arguments of `keymesh-sim scale`.
 #[derive(Debug, Clone, clap::Args)]

@@ -120,7 +120,7 @@ struct Reach {
 
 /// The mesh in one measurement.
 #[derive(Debug)]
-pub struct Swarm {
+pub(crate) struct Swarm {
     /// Traffic since it was last cleared.
     pub tally: Tally,
     rng: ChaCha20Rng,
@@ -257,7 +257,7 @@ impl Swarm {
     }
 
     /// Returns a random node on one side of the partition, or any node if that side is empty.
-    pub fn any_on(&mut self, far: bool) -> usize {
+    pub(crate) fn any_on(&mut self, far: bool) -> usize {
         let side: Vec<usize> = (0..self.members.len()).filter(|place| geography::is_far(*place) == far).collect();
         if side.is_empty() { self.any() } else { side[draw::place(&mut self.rng, side.len())] }
     }
@@ -276,14 +276,14 @@ impl Swarm {
     }
 
     /// Stops tracking the statements submitted so far.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.reach.clear();
         self.incomplete = 0;
     }
 
     /// Returns the times at which the last of the submitted statements had reached 99 % and all of the nodes, or `None`
     /// if they are still spreading.
-    pub fn complete(&self) -> Option<(u64, u64)> {
+    pub(crate) fn complete(&self) -> Option<(u64, u64)> {
         if self.incomplete > 0 {
             return None;
         }

@@ -42,7 +42,7 @@ fn row(figures: &Figures) -> Vec<(String, String)> {
 }
 
 /// Returns a line of column names and one line for each size.
-pub fn csv(all: &[Figures]) -> String {
+pub(crate) fn csv(all: &[Figures]) -> String {
     let rows: Vec<_> = all.iter().map(row).collect();
     let line = |cells: Vec<&str>| cells.join(",") + "\n";
     let mut text =

@@ -2,7 +2,7 @@
 
 /// The purpose of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
+pub(crate) enum Purpose {
     /// Pushes, announcements and requests of statements.
     Spreading = 0,
     /// Digests.
@@ -36,7 +36,7 @@ impl Count {
 
 /// All traffic since the last call to [`Tally::clear`].
 #[derive(Debug)]
-pub struct Tally {
+pub(crate) struct Tally {
     sent: Vec<[Count; 3]>,
     sessions: u64,
 }
@@ -47,12 +47,12 @@ impl Tally {
         Self { sent: vec![[Count::default(); 3]; nodes], sessions: 0 }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         *self = Self::new(self.sent.len());
     }
 
     /// Counts a frame that a node sent.
-    pub fn sent(&mut self, node: usize, frame: &[u8]) {
+    pub(crate) fn sent(&mut self, node: usize, frame: &[u8]) {
         let purpose = purpose(frame);
         self.sent[node][purpose as usize].add(Count { frames: 1, bytes: frame.len() as u64 });
         if frame.get(2) == Some(&6) {
@@ -61,7 +61,7 @@ impl Tally {
     }
 
     /// Returns the traffic of all nodes for one purpose.
-    pub fn total(&self, purpose: Purpose) -> Count {
+    pub(crate) fn total(&self, purpose: Purpose) -> Count {
         let mut total = Count::default();
         self.sent.iter().for_each(|of| total.add(of[purpose as usize]));
         total
@@ -82,12 +82,12 @@ impl Tally {
     }
 
     /// Returns the traffic of the node that sent the most bytes.
-    pub fn busiest(&self) -> Count {
+    pub(crate) fn busiest(&self) -> Count {
         (0..self.sent.len()).map(|node| self.of(node)).max_by_key(|count| count.bytes).unwrap_or_default()
     }
 
     /// Returns the number of reconciliations that were started.
-    pub fn sessions(&self) -> u64 {
+    pub(crate) fn sessions(&self) -> u64 {
         self.sessions
     }
 }

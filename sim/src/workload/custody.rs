@@ -36,7 +36,7 @@ pub(super) struct ShareHolders {
 
 impl ShareHolders {
     /// Returns true if the members that satisfy `counts` suffice for every operation.
-    pub fn is_enough(&self, counts: impl Fn(&&usize) -> bool) -> bool {
+    pub(crate) fn is_enough(&self, counts: impl Fn(&&usize) -> bool) -> bool {
         self.with_share(counts) >= self.plan.needed()
     }
 

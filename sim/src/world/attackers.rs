@@ -27,11 +27,6 @@ impl World {
         self.schedule(pause, Event::Lie { node });
     }
 
-    /// Returns the indices of all Byzantine nodes, with their attacks.
-    pub fn byzantine_nodes(&self) -> impl Iterator<Item = (usize, &BTreeSet<Attack>)> {
-        self.attackers.iter().map(|(node, attacker)| (*node, attacker.attacks()))
-    }
-
     /// Returns true if a node is Byzantine.
     pub fn is_byzantine(&self, node: usize) -> bool {
         self.attackers.contains_key(&node)

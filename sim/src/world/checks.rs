@@ -25,17 +25,17 @@ impl std::fmt::Display for MissingShare {
 
 impl World {
     /// Returns the acknowledged statements, each with the node that acknowledged it and its document.
-    pub fn acknowledged(&self) -> impl Iterator<Item = (&StatementId, &(usize, DocumentId))> {
+    pub(crate) fn acknowledged(&self) -> impl Iterator<Item = (&StatementId, &(usize, DocumentId))> {
         self.acknowledged.iter()
     }
 
     /// I2, I3: every running node derives the same state from its statements as the oracle.
-    pub fn check_states(&mut self) {
+    pub(crate) fn check_states(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.check_state(node, false));
     }
 
     /// Like [`World::check_states`], including descriptive fields, which no decision depends on.
-    pub fn check_fields(&mut self) {
+    pub(crate) fn check_fields(&mut self) {
         (0..self.nodes.len()).for_each(|node| self.check_state(node, true));
     }
 
@@ -82,7 +82,7 @@ impl World {
     }
 
     /// I8: nodes attest only shares that are on their disk, wherever the attestation ends up.
-    pub fn check_shares(&mut self) {
+    pub(crate) fn check_shares(&mut self) {
         // Shares that each node attested and those that it reported as erased. The slot of a share of the first epoch
         // depends on the attempt that created it.
         let (mut held, mut erased) = (BTreeSet::new(), BTreeSet::new());
@@ -148,7 +148,7 @@ impl World {
 
     /// I8: for every committee of a live root, the disks of honest nodes hold a threshold of shares of one agreed
     /// sharing. Shares that were destroyed with their node count, because no custodian erased them.
-    pub fn check_thresholds(&mut self) {
+    pub(crate) fn check_thresholds(&mut self) {
         let mut wrong = Vec::new();
         for document in self.monitor.model.tenants() {
             let Some(facts) = self.monitor.model.all_facts(&document) else { continue };

@@ -250,7 +250,7 @@ impl World {
             for id in &done.statements {
                 self.acknowledged.insert(*id, (node, document));
             }
-            self.observe(Observation::Acknowledged { node, document, statements: &done.statements });
+            self.observe(Observation::Acknowledged { node, statements: &done.statements });
         }
         self.trace.event(self.at, if result.is_ok() { "reply" } else { "error" }, node, &[&to.0.to_be_bytes()]);
         if let Err(error) = &result {

@@ -11,7 +11,7 @@ use crate::checks::restarts::Memory;
 
 impl World {
     /// Writes the mesh's genesis to every disk and starts all nodes.
-    pub fn start_all(&mut self, genesis: &CheckedStatement) {
+    pub(crate) fn start_all(&mut self, genesis: &CheckedStatement) {
         self.mesh = Some(MeshId::from(genesis.id()));
         for node in 0..self.nodes.len() {
             self.nodes[node].disk = Disk::with(genesis.document(), [(genesis.id(), genesis.bytes().to_vec())]);
@@ -45,7 +45,7 @@ impl World {
     }
 
     /// Stops a node as a power failure does, and restarts it after `span` milliseconds.
-    pub fn leave(&mut self, node: usize, span: u64) {
+    pub(crate) fn leave(&mut self, node: usize, span: u64) {
         self.trace.note(self.at, format!("n{} goes away for {span} ms", node + 1));
         self.crash(node);
         self.schedule(span, Event::Restart { node });
@@ -175,7 +175,7 @@ impl World {
     }
 
     /// Like [`World::crash_at_batch`], at the next write that erases a share.
-    pub fn crash_at_erasure(&mut self, node: usize, reach: Reach) {
+    pub(crate) fn crash_at_erasure(&mut self, node: usize, reach: Reach) {
         self.nodes[node].doom = Some(CrashPoint::Erasure(reach));
     }
 
@@ -187,7 +187,7 @@ impl World {
     /// Ends all faults as operators would, and cancels planned ones: machines resume, disks have space and are fast,
     /// damaged disks are repaired, clones are switched off, and clocks stop drifting. Wall clocks that jumped keep
     /// their error.
-    pub fn end_all_faults(&mut self) {
+    pub(crate) fn end_all_faults(&mut self) {
         (self.identities..self.nodes.len()).for_each(|twin| self.retire_clone(twin));
         for node in 0..self.identities {
             self.cancel_crash(node);
@@ -211,7 +211,7 @@ impl World {
     }
 
     /// Cancels a planned crash.
-    pub fn cancel_crash(&mut self, node: usize) {
+    pub(crate) fn cancel_crash(&mut self, node: usize) {
         self.nodes[node].doom = None;
     }
 }

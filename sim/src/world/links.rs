@@ -177,7 +177,7 @@ impl World {
     }
 
     /// Lets all nodes announce the newest level to each other, as after the upgrade of the last one.
-    pub fn upgrade(&mut self) {
+    pub(crate) fn upgrade(&mut self) {
         self.level = LEVEL;
         self.trace.note(self.at, "every node announces the newest level");
         for of in 0..self.nodes.len() {
@@ -210,7 +210,7 @@ impl World {
 
     fn network_changed(&mut self, kind: &str, what: String) {
         self.monitor.coverage.count(kind);
-        self.observe(Observation::Network { what: &what });
+        self.observe(Observation::Network);
         self.trace.note(self.at, what);
         (0..self.nodes.len()).for_each(|node| self.links_of(node));
     }

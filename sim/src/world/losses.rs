@@ -14,7 +14,7 @@ impl World {
     }
 
     /// Destroys a node with its disk, so that it never starts again.
-    pub fn destroy(&mut self, node: usize) {
+    pub(crate) fn destroy(&mut self, node: usize) {
         if self.is_destroyed(node) {
             return;
         }
@@ -28,7 +28,7 @@ impl World {
     }
 
     /// Destroys all nodes. The checks start again, because new nodes know only what is in their backup.
-    pub fn destroy_all(&mut self) {
+    pub(crate) fn destroy_all(&mut self) {
         self.acknowledged.clear();
         (0..self.nodes.len()).for_each(|node| self.destroy(node));
         self.monitor.checks = Checks::default();
@@ -36,12 +36,12 @@ impl World {
     }
 
     /// Returns true if a machine was destroyed, or was a clone that is switched off.
-    pub fn is_destroyed(&self, node: usize) -> bool {
+    pub(crate) fn is_destroyed(&self, node: usize) -> bool {
         self.nodes[node].disk.is_empty()
     }
 
     /// Returns a disk with the statements and ciphertexts that a running node has of these documents, and nothing of its own.
-    pub fn export(&self, node: usize, documents: &[DocumentId]) -> Option<Disk> {
+    pub(crate) fn export(&self, node: usize, documents: &[DocumentId]) -> Option<Disk> {
         let (replica, mut writes) = (self.nodes[node].replica()?, Vec::new());
         for &document in documents {
             let held = replica.document(&document)?;
@@ -64,7 +64,7 @@ impl World {
     }
 
     /// Starts a node with a new identity from a disk, at a provider of its own. Clones must be switched off.
-    pub fn add_node(&mut self, disk: Disk) -> usize {
+    pub(crate) fn add_node(&mut self, disk: Disk) -> usize {
         let node = self.nodes.len();
         let provider = format!("host{}", node + 1);
         let location = Location { zone: format!("{provider}/z1"), provider };

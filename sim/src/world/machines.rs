@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Resumes a paused machine.
-    pub fn resume(&mut self, node: usize) {
+    pub(crate) fn resume(&mut self, node: usize) {
         let Some(held) = self.nodes[node].held.take() else { return };
         self.nodes[node].clocks.set_stopped(self.at, false);
         self.clock_seen(node, "machines that went on", format!("n{} goes on", node + 1));

@@ -55,7 +55,6 @@ mod machines;
 mod repairs;
 mod secrets;
 
-pub use checks::MissingShare;
 pub use machines::Pause;
 
 /// Maximum number of inputs that a node processes before one write.
@@ -67,7 +66,7 @@ const COMPARE_INTERVAL: u64 = 5_000;
 /// First ChaCha20 stream of the nodes. Each node has its own, so that its draws do not affect anything else.
 const NODE_STREAMS: u64 = 1 << 32;
 /// Maximum difference between clocks before requests are refused.
-pub const CLOCK_TOLERANCE: Millis = Millis::seconds(120);
+pub(crate) const CLOCK_TOLERANCE: Millis = Millis::seconds(120);
 
 /// Identifies a client's request, to look up its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -375,7 +374,7 @@ impl World {
         let wrong = self.monitor.on_observation(self.at, &observation);
         if let Some(recorder) = &mut self.recorder {
             recorder.on_observation(self.at, &observation, &self.monitor);
-            if matches!(observation, Observation::Network { .. }) {
+            if matches!(observation, Observation::Network) {
                 recorder.record_partition(self.at, &self.network, self.nodes.len());
             }
             if let Observation::Clock { node, .. } = observation {
@@ -388,7 +387,7 @@ impl World {
     }
 
     /// Like [`World::plant`], for the data of a key that is about to be created. Checks of releases compare against it.
-    pub fn plant_key(&mut self, made: &Creation<KeyId>, data: &[u8]) {
+    pub(crate) fn plant_key(&mut self, made: &Creation<KeyId>, data: &[u8]) {
         self.plant(data);
         if let Body::CreateKey(new) = &made.body {
             self.monitor.model.planted(made.id, new.version.version, data);
@@ -515,7 +514,7 @@ impl World {
     }
 
     /// Submits bytes that need not be valid statements.
-    pub fn submit_bytes(&mut self, node: usize, document: DocumentId, statements: Vec<Vec<u8>>) -> Handle {
+    pub(crate) fn submit_bytes(&mut self, node: usize, document: DocumentId, statements: Vec<Vec<u8>>) -> Handle {
         let handle = self.handle();
         self.sent.insert(handle.0, (node, document));
         self.pass_input(node, Input::Submit { statements, blobs: Vec::new(), reply: ReplyTo(handle.0) });
@@ -523,7 +522,7 @@ impl World {
     }
 
     /// Submits an agent's proof that a custodian sent it an invalid partial.
-    pub fn accuse(&mut self, node: usize, tenant: TenantId, accusation: CustodianAccusation) -> Handle {
+    pub(crate) fn accuse(&mut self, node: usize, tenant: TenantId, accusation: CustodianAccusation) -> Handle {
         let handle = self.handle();
         self.sent.insert(handle.0, (node, tenant.into()));
         self.pass_input(node, Input::Accuse { tenant, accusation: Box::new(accusation), reply: ReplyTo(handle.0) });
@@ -531,7 +530,7 @@ impl World {
     }
 
     /// Submits an agent's change of the copy of a volume's header.
-    pub fn copy_header(&mut self, node: usize, asked: StoreHeaderCopy) -> Handle {
+    pub(crate) fn copy_header(&mut self, node: usize, asked: StoreHeaderCopy) -> Handle {
         let handle = self.handle();
         self.sent.insert(handle.0, (node, asked.tenant.into()));
         self.pass_input(node, Input::CopyHeader { asked: Box::new(asked), reply: ReplyTo(handle.0) });
@@ -539,7 +538,7 @@ impl World {
     }
 
     /// Lets an operator authenticate the first block of the mesh to a node. Returns false if the node does not reply.
-    pub fn prove_first_block(&mut self, node: usize, block: StatementId) -> bool {
+    pub(crate) fn prove_first_block(&mut self, node: usize, block: StatementId) -> bool {
         let handle = self.handle();
         self.pass_input(node, Input::PinFirstBlock { block, restores: Vec::new(), reply: ReplyTo(handle.0) });
         self.run_until(3_000, |world| world.outcome(handle).is_some());

@@ -13,17 +13,17 @@ const SET_SECRET: &str = "a set secret";
 
 impl World {
     /// Plants a data key, which must then appear only at agents to which it is released.
-    pub fn plant(&mut self, secret: &[u8]) {
+    pub(crate) fn plant(&mut self, secret: &[u8]) {
         self.plant_as("a data key", secret);
     }
 
     /// Like [`World::plant`], for any secret, with a description.
-    pub fn plant_as(&mut self, what: &str, secret: &[u8]) {
+    pub(crate) fn plant_as(&mut self, what: &str, secret: &[u8]) {
         self.canaries.plant(what, secret);
     }
 
     /// Plants the secret parts of an identity. `whose` is a possessive such as `ann's`.
-    pub fn plant_identity(&mut self, whose: &str, identity: &Identity) {
+    pub(crate) fn plant_identity(&mut self, whose: &str, identity: &Identity) {
         if !self.canaries.knows(identity.expose_seed()) {
             self.canaries.plant(format!("{whose} seed"), identity.expose_seed());
             self.canaries.plant(format!("{whose} sealing secret"), identity.sealing().expose_secret().expose_secret());
@@ -31,7 +31,7 @@ impl World {
     }
 
     /// Plants the secrets of a created object.
-    pub fn plant_creation<I>(&mut self, creation: &Creation<I>) {
+    pub(crate) fn plant_creation<I>(&mut self, creation: &Creation<I>) {
         if let Some(secret) = &creation.secret {
             self.canaries.plant("a generation's secret", secret.expose_secret());
         }
@@ -166,7 +166,7 @@ impl World {
     }
 
     /// Searches everything that remains after a run for planted secrets: the timeline, warnings, and all disks.
-    pub fn check_secrets(&mut self) {
+    pub(crate) fn check_secrets(&mut self) {
         let mut wrong = Vec::new();
         for (at, line) in self.trace.timeline() {
             if let Some(found) = self.canaries.find(line.as_bytes()) {

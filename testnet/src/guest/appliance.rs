@@ -22,7 +22,7 @@ const FIRMWARE: &str = "/usr/share/OVMF/OVMF_CODE_4M.secboot.fd";
 pub(crate) const VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 
 /// Programs that the machine and its disks need, each with its Debian package.
-pub const NEEDS: &[(&str, &str)] = &[
+pub(crate) const NEEDS: &[(&str, &str)] = &[
     ("qemu-system-x86_64", "qemu-system-x86"),
     // Not a program, but found in the same way.
     ("../share/OVMF/OVMF_CODE_4M.secboot.fd", "ovmf"),
@@ -44,11 +44,11 @@ const DISK: &str = "4G";
 const ARGUMENTS: &str = "type=11,value=io.systemd.stub.kernel-cmdline-extra=no_timer_check norandmaps";
 
 /// The port of the node's HTTPS API in the machine.
-pub const PORT: u16 = 7401;
+pub(crate) const PORT: u16 = 7401;
 
 /// A machine with the appliance on its disk. Firmware variables and the TPM's state survive restarts.
 #[derive(Debug)]
-pub struct Appliance {
+pub(crate) struct Appliance {
     /// The address on this machine at which the node's HTTPS API can be reached.
     pub door: SocketAddr,
     /// The only server that the machine reaches.
@@ -60,14 +60,14 @@ pub struct Appliance {
 
 /// A running appliance.
 #[derive(Debug)]
-pub struct RunningAppliance {
+pub(crate) struct RunningAppliance {
     pub guest: Guest,
     _tpm: Process,
 }
 
 /// A partition of the machine's disk.
 #[derive(Debug)]
-pub struct Partition {
+pub(crate) struct Partition {
     pub uuid: String,
     /// The first byte.
     pub start: u64,
@@ -123,7 +123,7 @@ impl Appliance {
     }
 
     /// Writes `keymesh.toml` on the boot partition of the stopped machine.
-    pub fn configure(&self, config: &str) -> Result<(), TestnetError> {
+    pub(crate) fn configure(&self, config: &str) -> Result<(), TestnetError> {
         let file = self.dir.join("keymesh.toml");
         fs::write(&file, config).map_err(TestnetError::io("write", &file))?;
         let boot = format!("{}@@{}", self.disk().display(), self.partition("keymesh-boot")?.start);
@@ -161,7 +161,7 @@ impl Appliance {
     ///
     /// # Errors
     /// [`TestnetError::Command`] if it was changed.
-    pub fn verify_root(&self, version: &str) -> Result<(), TestnetError> {
+    pub(crate) fn verify_root(&self, version: &str) -> Result<(), TestnetError> {
         let (data, hashes) = (format!("keymesh_{version}"), format!("keymesh_{version}_verity"));
         let mut files = Vec::new();
         let mut hash = String::new();

@@ -19,7 +19,7 @@ use crate::process::Process;
 const EDITION: u32 = 3;
 
 /// The id of the root's partition. Device names change when disks are added.
-pub const ROOT_PARTITION: &str = "44444444-4444-4444-8444-444444444444";
+pub(crate) const ROOT_PARTITION: &str = "44444444-4444-4444-8444-444444444444";
 
 const ARGUMENTS: &str =
     "console=ttyS0 quiet no_timer_check norandmaps mitigations=off cryptomgr.notests init_on_alloc=0 lsm=yama";
@@ -52,7 +52,7 @@ const ROOT_SHELL: &str = "root-shell";
 
 /// The stock image whose disk layout and boot a guest imitates. All guests consist of Debian's packages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stock {
+pub(crate) enum Stock {
     /// One ext4 root, which the initramfs grows before any user data runs.
     Debian,
     /// Ubuntu 22.04: one ext4 root, which boots without an initramfs, and which cloud-init grows.
@@ -63,14 +63,14 @@ pub enum Stock {
 
 /// The image from which machines are launched.
 #[derive(Debug)]
-pub struct CloudImage {
+pub(crate) struct CloudImage {
     stock: Stock,
     dir: PathBuf,
 }
 
 /// The settings of a launch.
 #[derive(Debug)]
-pub struct Template<'a> {
+pub(crate) struct Template<'a> {
     /// On Google Cloud, Debian's image has no cloud-init, and runs the user data as a startup script.
     pub provider: Provider,
     pub user_data: &'a [u8],
@@ -87,7 +87,7 @@ pub struct Template<'a> {
 
 /// The disks of a launched machine, which remain between its boots.
 #[derive(Debug)]
-pub struct CloudMachine {
+pub(crate) struct CloudMachine {
     pub disks: Disks,
     /// The directory with the kernel and the initramfs, unless GRUB boots the machine.
     boots_from: Option<PathBuf>,
@@ -97,14 +97,14 @@ pub struct CloudMachine {
 }
 
 /// Creates the machines' network in the caller's network namespace. The host gets these addresses in 10.0.2.0/24.
-pub fn create_network(addresses: &[Ipv4Addr], transcript: &Path) -> Result<(), TestnetError> {
+pub(crate) fn create_network(addresses: &[Ipv4Addr], transcript: &Path) -> Result<(), TestnetError> {
     let mut script = format!("ip link set lo up\nip tuntap add {TAP} mode tap\nip link set {TAP} up");
     script.extend(addresses.iter().map(|address| format!("\nip addr add {address}/24 dev {TAP}")));
     run(transcript, "sh", ["-ec", &script]).map(drop)
 }
 
 /// Gives initramfs images an address by DHCP, in the caller's network namespace. `dir` receives the server's files.
-pub fn serve_addresses(dir: &Path) -> Result<Process, TestnetError> {
+pub(crate) fn serve_addresses(dir: &Path) -> Result<Process, TestnetError> {
     let mut command = Command::new("dnsmasq");
     command.args([
         "--no-daemon",
@@ -149,7 +149,7 @@ impl CloudImage {
     }
 
     /// Returns the directory of an apt repository with `cryptsetup-bin`, `systemd-cryptsetup` and `curl`.
-    pub fn repository(&self) -> PathBuf {
+    pub(crate) fn repository(&self) -> PathBuf {
         self.dir.join("repository")
     }
 
@@ -247,7 +247,7 @@ impl CloudMachine {
     }
 
     /// Returns the socket of a root shell in the running machine.
-    pub fn root_shell(&self) -> PathBuf {
+    pub(crate) fn root_shell(&self) -> PathBuf {
         self.dir.join(ROOT_SHELL)
     }
 }

@@ -45,7 +45,7 @@ const AZURE_SERIAL: &str = "SN_00000";
 
 /// The cloud whose disks a machine has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Provider {
+pub(crate) enum Provider {
     /// EBS volumes on NVMe.
     Aws,
     /// A persistent disk on SCSI.
@@ -56,7 +56,7 @@ pub enum Provider {
 
 impl Provider {
     /// Returns the data disk's name in the cloud's launch template.
-    pub fn data_disk(self) -> &'static str {
+    pub(crate) fn data_disk(self) -> &'static str {
         match self {
             Self::Aws => DATA.name,
             Self::Gcp => "google-data",
@@ -81,19 +81,19 @@ impl Disks {
     }
 
     /// Attaches the data disk from the next boot.
-    pub fn add_data(&mut self) {
+    pub(crate) fn add_data(&mut self) {
         self.has_data = true;
     }
 
     /// Attaches another EBS volume from the next boot. It precedes the others on the bus, which changes their numbers.
     /// Returns its file.
-    pub fn add_other(&mut self) -> PathBuf {
+    pub(crate) fn add_other(&mut self) -> PathBuf {
         self.has_other = true;
         self.file(OTHER)
     }
 
     /// Attaches the data disk to the running machine.
-    pub fn attach_data(&mut self, machine: &mut Machine) -> Result<(), TestnetError> {
+    pub(crate) fn attach_data(&mut self, machine: &mut Machine) -> Result<(), TestnetError> {
         self.add_data();
         let guest = &mut machine.guest;
         match self.provider {
@@ -110,7 +110,7 @@ impl Disks {
     }
 
     /// Attaches an empty data disk from the next boot, or that of another machine that is switched off.
-    pub fn add_data_of(&mut self, other: Option<&Self>) -> Result<(), TestnetError> {
+    pub(crate) fn add_data_of(&mut self, other: Option<&Self>) -> Result<(), TestnetError> {
         let path = self.file(DATA);
         self.add_data();
         let filled = match other {
@@ -121,7 +121,7 @@ impl Disks {
     }
 
     /// Enlarges the data disk of a machine that is switched off.
-    pub fn grow_data(&self, bytes: u64) -> Result<(), TestnetError> {
+    pub(crate) fn grow_data(&self, bytes: u64) -> Result<(), TestnetError> {
         let path = self.file(DATA);
         let grow = |file: File| file.set_len(file.metadata()?.len() + bytes);
         OpenOptions::new().write(true).open(&path).and_then(grow).map_err(TestnetError::io("grow", &path))

@@ -81,7 +81,7 @@ base64 /run/output; echo "@$status@"
 
 /// A kernel, an initramfs and a disk, from which several machines can boot.
 #[derive(Debug)]
-pub struct System {
+pub(crate) struct System {
     kernel: PathBuf,
     initramfs: PathBuf,
     disk: PathBuf,
@@ -197,12 +197,12 @@ impl Machine {
     }
 
     /// Waits until the machine has reached `multi-user.target` and accepts commands.
-    pub fn wait_ready(&mut self) -> Result<(), TestnetError> {
+    pub(crate) fn wait_ready(&mut self) -> Result<(), TestnetError> {
         self.guest.wait_for(READY, BOOT).map(drop)
     }
 
     /// Shuts the machine down, and waits until it has ended.
-    pub fn power_off(&mut self, within: Duration) -> Result<(), TestnetError> {
+    pub(crate) fn power_off(&mut self, within: Duration) -> Result<(), TestnetError> {
         let _connection = self.guest.send(SHELL, "systemctl poweroff\n")?;
         self.guest.wait_for_end(within)
     }

@@ -24,7 +24,7 @@ use crate::instance::Instance;
 use crate::testnet::{TIMEOUT, Testnet, parsed};
 
 /// The recovery passphrase of the volume.
-pub const PASSPHRASE: &str = "correct horse battery staple";
+pub(crate) const PASSPHRASE: &str = "correct horse battery staple";
 
 /// Modules that are not loaded. `xor` measures its speed by the clock when it is loaded, which can hang a busy emulator
 /// for minutes. `cryptsetup reencrypt` loads `dm_integrity`, which needs `xor`, and works without it.
@@ -47,7 +47,7 @@ pub(super) const PATIENT: &str =
 const SCRIPT: &str = "/dev/vdb";
 
 /// The line that a guest prints when its root is open and running.
-pub const ROOT_RUNS: &str = "guest: the root runs";
+pub(crate) const ROOT_RUNS: &str = "guest: the root runs";
 
 /// Options for fast key derivation. It is sufficient because the keys are random, and necessary because the machine is
 /// emulated.

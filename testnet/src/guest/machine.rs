@@ -17,16 +17,16 @@ use crate::error::TestnetError;
 use crate::process::Process;
 
 /// The port inside a guest for all forwarded services.
-pub const PORT: u16 = 7443;
+pub(crate) const PORT: u16 = 7443;
 
 /// Returns the address inside a guest of the forwarded service with this number.
-pub fn forwarded(number: usize) -> SocketAddr {
+pub(crate) fn forwarded(number: usize) -> SocketAddr {
     let last = u8::try_from(100 + number).unwrap_or(u8::MAX);
     SocketAddr::new(Ipv4Addr::new(10, 0, 2, last).into(), PORT)
 }
 
 /// Returns the options of QEMU for a network `net` in which a guest reaches only these services.
-pub fn closed_network(doors: &[SocketAddr]) -> String {
+pub(crate) fn closed_network(doors: &[SocketAddr]) -> String {
     let mut network = "user,id=net,restrict=on,ipv6=off".to_owned();
     for (number, door) in doors.iter().enumerate() {
         let guest = forwarded(number);
@@ -90,7 +90,7 @@ const OVERLAY: &str = r#"
 
 /// A running guest.
 #[derive(Debug)]
-pub struct Guest {
+pub(crate) struct Guest {
     process: Process,
     /// Processes that forward connections out of an overlay network.
     _doors: Vec<Process>,
@@ -160,7 +160,7 @@ impl Guest {
     }
 
     /// Presses the power button, and waits until the guest has shut down.
-    pub fn shut_down(&mut self, within: Duration) -> Result<(), TestnetError> {
+    pub(crate) fn shut_down(&mut self, within: Duration) -> Result<(), TestnetError> {
         self.control("system_powerdown")?;
         self.wait_for_end(within)
     }
@@ -171,12 +171,12 @@ impl Guest {
     }
 
     /// Cuts the guest's power.
-    pub fn cut_power(mut self) {
+    pub(crate) fn cut_power(mut self) {
         self.process.kill();
     }
 
     /// Types a line at the guest's console.
-    pub fn type_line(&mut self, line: &str) -> Result<(), TestnetError> {
+    pub(crate) fn type_line(&mut self, line: &str) -> Result<(), TestnetError> {
         let _connection = self.send("console", &format!("{line}\r"))?;
         // Give the guest time to read the line before the connection closes.
         thread::sleep(Duration::from_millis(200));
@@ -224,7 +224,7 @@ impl Guest {
     }
 
     /// Returns the console's output so far.
-    pub fn shown(&self) -> String {
+    pub(crate) fn shown(&self) -> String {
         let bytes = fs::read(&self.console).unwrap_or_default();
         String::from_utf8_lossy(&bytes).replace('\r', "")
     }
@@ -258,7 +258,7 @@ impl Guest {
     ///
     /// # Errors
     /// [`TestnetError::Waited`].
-    pub fn wait_for_end(&mut self, within: Duration) -> Result<(), TestnetError> {
+    pub(crate) fn wait_for_end(&mut self, within: Duration) -> Result<(), TestnetError> {
         let (until, _waiting) = (Instant::now() + within, self.waiting("the end of the guest", within));
         while self.process.ended().is_none() {
             if Instant::now() > until {
@@ -288,7 +288,7 @@ impl Guest {
     }
 
     /// Returns the lines that the agent printed on the console.
-    pub fn agent_lines(&self) -> Vec<String> {
+    pub(crate) fn agent_lines(&self) -> Vec<String> {
         let shown = self.shown();
         let ours = shown.lines().filter_map(|line| {
             let at = line.find("keymesh: ").or_else(|| line.find("keymesh-agent["))?;

@@ -21,8 +21,8 @@
 pub mod appliance;
 pub mod base;
 pub mod cloud;
-pub mod cloud_disks;
-pub mod debian;
+pub(crate) mod cloud_disks;
+pub(crate) mod debian;
 pub mod image;
 pub mod machine;
 mod package;
@@ -40,7 +40,8 @@ use crate::error::TestnetError;
 use crate::metadata::wall_now;
 use crate::tool::{Answer, Tool};
 
-pub use package::{gateway_package, node_package, package};
+pub use package::package;
+pub(crate) use package::{gateway_package, node_package};
 use waiting::{Waiting, abridged};
 
 /// Time limit for a program of the operating system.
@@ -69,7 +70,7 @@ impl Family {
 }
 
 /// The programs that guests need on the host, with their Debian packages.
-pub const NEEDS: &[(&str, &str)] = &[
+pub(crate) const NEEDS: &[(&str, &str)] = &[
     ("qemu-system-x86_64", "qemu-system-x86"),
     ("mmdebstrap", "mmdebstrap"),
     ("cryptsetup", "cryptsetup-bin"),
@@ -100,7 +101,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(
 }
 
 /// Returns the time 24 hours ago, in QEMU's format.
-pub fn day_before() -> String {
+pub(crate) fn day_before() -> String {
     let before = WallTime(wall_now().0.saturating_sub(86_400_000));
     let text = rfc3339::format(before);
     text.trim_end_matches('Z').split('.').next().unwrap_or_default().to_owned()

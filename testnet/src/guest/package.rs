@@ -79,7 +79,7 @@ pub fn package(net: &Testnet) -> Result<PathBuf, TestnetError> {
 ///
 /// # Errors
 /// As [`package`].
-pub fn node_package(net: &Testnet) -> Result<PathBuf, TestnetError> {
+pub(crate) fn node_package(net: &Testnet) -> Result<PathBuf, TestnetError> {
     NODE.package(&net.binaries, &net.dir)
 }
 
@@ -87,7 +87,7 @@ pub fn node_package(net: &Testnet) -> Result<PathBuf, TestnetError> {
 ///
 /// # Errors
 /// As [`package`].
-pub fn gateway_package(net: &Testnet) -> Result<PathBuf, TestnetError> {
+pub(crate) fn gateway_package(net: &Testnet) -> Result<PathBuf, TestnetError> {
     GATEWAY.package(&net.binaries, &net.dir)
 }
 

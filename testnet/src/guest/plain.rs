@@ -83,7 +83,7 @@ const UEFI_AND_XFS: &str = r#"
 
 /// The location of a machine's kernels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kernels {
+pub(crate) enum Kernels {
     /// On a separate partition for `/boot`. QEMU starts them, as the boot loader would.
     Apart,
     /// In the root, as in most cloud images. GRUB starts them.
@@ -94,7 +94,7 @@ pub enum Kernels {
 
 /// A machine that is initially unencrypted.
 #[derive(Debug)]
-pub struct Plain {
+pub(crate) struct Plain {
     /// Its disk, with the kernel and initramfs that its boot loader would read.
     pub image: Image,
     kernels: Kernels,
@@ -105,7 +105,7 @@ pub struct Plain {
 
 impl Builder<'_> {
     /// Builds an unencrypted machine with the agent's package.
-    pub fn build_plain(&self, family: Family, kernels: Kernels) -> Result<Plain, TestnetError> {
+    pub(crate) fn build_plain(&self, family: Family, kernels: Kernels) -> Result<Plain, TestnetError> {
         let (transcript, dir) = (self.transcript(), self.dir.join("plain"));
         // Each case gets a new machine.
         if dir.exists() {
@@ -196,13 +196,13 @@ impl Plain {
     ///
     /// # Errors
     /// [`TestnetError::Command`] if it fails.
-    pub fn run_inside(&self, command: &str) -> Result<Answer, TestnetError> {
+    pub(crate) fn run_inside(&self, command: &str) -> Result<Answer, TestnetError> {
         let root = self.dir.join("root");
         run(&self.transcript, "bash", ["-ec", INSIDE, text(&self.image.disk), text(&root), command])
     }
 
     /// Enlarges the machine's disk by this many MiB, as a cloud does.
-    pub fn enlarge(&self, more: u32) -> Result<(), TestnetError> {
+    pub(crate) fn enlarge(&self, more: u32) -> Result<(), TestnetError> {
         run(&self.transcript, "truncate", ["-s", &format!("+{more}M"), text(&self.image.disk)]).map(drop)
     }
 
@@ -210,7 +210,7 @@ impl Plain {
     ///
     /// # Errors
     /// [`TestnetError::Command`] if it does not.
-    pub fn opens_with(&self, key_file: &Path) -> Result<(), TestnetError> {
+    pub(crate) fn opens_with(&self, key_file: &Path) -> Result<(), TestnetError> {
         const TEST: &str = "disk=$(losetup --find --show --offset \"$2\" \"$0\")\n\
             trap 'losetup --detach \"$disk\"' EXIT\n\
             cryptsetup open --test-passphrase --key-file \"$1\" \"$disk\"";

@@ -39,7 +39,7 @@ fn nothing_crashed(life: &mut Life) -> Result<(), Fault> {
 }
 
 /// I11: everything in use opens, with the same bytes.
-pub fn nothing_is_lost(life: &Life) -> Result<(), Fault> {
+pub(crate) fn nothing_is_lost(life: &Life) -> Result<(), Fault> {
     for (name, data) in &life.model.data {
         let lost = |fault: Fault| Check::Lost.fault(format!("{name} does not open: {}", fault.what));
         let is_same = life.soon(|| open(life, name, data)).map_err(lost)?;

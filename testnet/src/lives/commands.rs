@@ -27,32 +27,32 @@ enum Expect {
 
 impl Life {
     /// Returns the founder who acts in this step.
-    pub fn founder(&self) -> String {
+    pub(crate) fn founder(&self) -> String {
         self.dice.pick(FOUNDERS)
     }
 
     /// Runs a command as a person, and returns its JSON.
-    pub fn must(&mut self, person: &str, line: &str) -> Result<Json, Fault> {
+    pub(crate) fn must(&mut self, person: &str, line: &str) -> Result<Json, Fault> {
         Ok(self.run_as(person, line, Expect::Success)?.done()?)
     }
 
     /// Runs a command that may refuse.
-    pub fn may(&mut self, person: &str, line: &str) -> Result<Answer, Fault> {
+    pub(crate) fn may(&mut self, person: &str, line: &str) -> Result<Answer, Fault> {
         self.run_as(person, line, Expect::SuccessOrRefusal)
     }
 
     /// Lets founders run a command in turn until nothing waits for endorsements, and returns the last JSON.
-    pub fn must_agree(&mut self, line: &str) -> Result<Json, Fault> {
+    pub(crate) fn must_agree(&mut self, line: &str) -> Result<Json, Fault> {
         Ok(self.agree(line, Expect::Success)?.done()?)
     }
 
     /// Does the same for a command that may refuse. Returns the JSON unless it did.
-    pub fn may_agree(&mut self, line: &str) -> Result<Option<Json>, Fault> {
+    pub(crate) fn may_agree(&mut self, line: &str) -> Result<Option<Json>, Fault> {
         Ok(self.agree(line, Expect::SuccessOrRefusal)?.done().ok())
     }
 
     /// Lets one founder run a command, and others endorse its proposals. For commands that they cannot run, too.
-    pub fn must_endorse(&mut self, line: &str) -> Result<(), Fault> {
+    pub(crate) fn must_endorse(&mut self, line: &str) -> Result<(), Fault> {
         let order = self.dice.shuffle(FOUNDERS);
         let proposed = self.must(&order[0], line)?;
         for statement in list(&proposed.value["statements"]) {
@@ -65,7 +65,7 @@ impl Life {
     }
 
     /// Runs a command of a machine's agent, and returns its text and warnings.
-    pub fn on_machine(&mut self, machine: &str, line: &str) -> Result<String, Fault> {
+    pub(crate) fn on_machine(&mut self, machine: &str, line: &str) -> Result<String, Fault> {
         self.say(format!("{machine}$ keymesh-agent {line}"));
         self.soon(|| {
             let answer = self.agent(machine).run(words(line))?;
@@ -74,7 +74,7 @@ impl Life {
     }
 
     /// Starts a command that can be repeated and kills it, if an interruption is due.
-    pub fn interrupt(&mut self, tool: &Tool, line: &str) -> Result<(), Fault> {
+    pub(crate) fn interrupt(&mut self, tool: &Tool, line: &str) -> Result<(), Fault> {
         let Some(after) = self.interruption.take() else { return Ok(()) };
         self.say(format!("the next command is killed after {} ms, and repeated", after.as_millis()));
         match tool.within(after).run(words(line)) {

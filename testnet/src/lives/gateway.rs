@@ -13,7 +13,7 @@ use crate::protocols::{TangClient, VaultClient};
 use crate::topology::local_addresses;
 
 /// The clients, as keyring, name and protocol.
-pub const CLIENTS: [[&str; 3]; 2] = [["pay/app", "shop", "vault"], ["pay/tang", "clevis", "tang"]];
+pub(crate) const CLIENTS: [[&str; 3]; 2] = [["pay/app", "shop", "vault"], ["pay/tang", "clevis", "tang"]];
 
 /// A running gateway.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Gateway {
 
 impl Life {
     /// Starts the gateway on a machine, with the nodes in `agent.toml`.
-    pub fn start_gateway(&mut self, machine: &str) -> Result<(), Fault> {
+    pub(crate) fn start_gateway(&mut self, machine: &str) -> Result<(), Fault> {
         self.say(format!("{machine}$ keymesh-gateway"));
         self.gateway = None;
         let [vault, tang] = local_addresses()?;
@@ -52,7 +52,7 @@ impl Life {
     }
 
     /// Restarts the gateway if there is one, and ends it if the model has no clients.
-    pub fn restart_gateway(&mut self) -> Result<(), Fault> {
+    pub(crate) fn restart_gateway(&mut self) -> Result<(), Fault> {
         match self.gateway.take().map(|gateway| gateway.machine) {
             Some(machine) if self.model.has_clients => self.start_gateway(&machine),
             Some(_) | None => Ok(()),
@@ -61,7 +61,7 @@ impl Life {
 
     /// # Panics
     /// If the model has no clients.
-    pub fn running_gateway(&self) -> &Gateway {
+    pub(crate) fn running_gateway(&self) -> &Gateway {
         self.gateway.as_ref().expect("clients have a gateway")
     }
 

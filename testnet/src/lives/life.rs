@@ -23,7 +23,7 @@ use crate::topology::Place;
 pub const PAUSE: Duration = Duration::from_millis(700);
 
 #[derive(Debug)]
-pub struct Life {
+pub(crate) struct Life {
     // Before `net`, so that it ends before the directory is removed.
     pub gateway: Option<Gateway>,
     pub net: Testnet,
@@ -92,7 +92,7 @@ impl Life {
     }
 
     /// Repeats `attempt` until it succeeds, or returns its last fault when the patience ends.
-    pub fn soon<T>(&self, attempt: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
+    pub(crate) fn soon<T>(&self, attempt: impl FnMut() -> Result<T, Fault>) -> Result<T, Fault> {
         repeat(self.patience, attempt)
     }
 
@@ -102,14 +102,14 @@ impl Life {
     }
 
     /// Returns the same command line with another option for the time to wait.
-    pub fn keymesh_within(&self, person: &str, timeout: &str) -> Tool {
+    pub(crate) fn keymesh_within(&self, person: &str, timeout: &str) -> Tool {
         let context = format!("--context=people/{person}.toml");
         let tenant = self.model.second_tenant.as_ref().map(|_| "--tenant=acme");
         self.tool(&self.net.binaries.keymesh).with([&context, timeout]).with(tenant)
     }
 
     /// Returns the command line without options that select anything. Its default context is Ann's.
-    pub fn plain_keymesh(&self) -> Tool {
+    pub(crate) fn plain_keymesh(&self) -> Tool {
         self.tool(&self.net.binaries.keymesh).setting("KEYMESH_CONTEXT", "people/ann.toml").with([RESPONSE_TIME])
     }
 
@@ -119,7 +119,7 @@ impl Life {
     }
 
     /// Returns the agent of a machine with another configuration.
-    pub fn agent_with(&self, machine: &str, config: &str) -> Tool {
+    pub(crate) fn agent_with(&self, machine: &str, config: &str) -> Tool {
         let identity = format!("--identity=instances/{machine}/agent.key");
         let metadata = format!("--metadata={}", self.metadata);
         self.tool(&self.net.binaries.agent).with([&identity, &metadata, &format!("--config={config}"), "--wait=5s"])
@@ -130,7 +130,7 @@ impl Life {
     }
 
     /// Returns the JSON of a command that changes nothing.
-    pub fn look(&self, line: &str) -> Result<Json, Fault> {
+    pub(crate) fn look(&self, line: &str) -> Result<Json, Fault> {
         Ok(self.keymesh("ann").with(["--json"]).json(line.split(' '))?)
     }
 
@@ -143,7 +143,7 @@ impl Life {
     }
 
     /// Gets the newest version of an active key, and checks its length.
-    pub fn newest(&self, key: &str) -> Result<Version, Fault> {
+    pub(crate) fn newest(&self, key: &str) -> Result<Version, Fault> {
         let version = self.soon(|| self.get(FIRST_MACHINE, key, None))?;
         let (found, bytes) = (version.hex.len() / 2, self.model.keys[key].bytes);
         Check::Effect
@@ -152,7 +152,7 @@ impl Life {
     }
 
     /// Reads the roots into the model.
-    pub fn read_roots(&mut self) -> Result<(), Fault> {
+    pub(crate) fn read_roots(&mut self) -> Result<(), Fault> {
         let status = self.soon(|| self.look("root status"))?;
         let mut roots: Vec<Root> =
             status.list("/roots")?.iter().filter(|root| root["live"] == true).map(root).collect();
@@ -164,7 +164,7 @@ impl Life {
     }
 
     /// Reads the roots until they show the effect of a command. `otherwise` describes the fault.
-    pub fn await_roots(&mut self, otherwise: &str, has_effect: impl Fn(&Model) -> bool) -> Result<(), Fault> {
+    pub(crate) fn await_roots(&mut self, otherwise: &str, has_effect: impl Fn(&Model) -> bool) -> Result<(), Fault> {
         repeat(self.patience, || {
             self.read_roots()?;
             Check::Effect.require(has_effect(&self.model), otherwise)
@@ -172,7 +172,7 @@ impl Life {
     }
 
     /// Returns the place of the next node. Each has its own provider, so that every layout is permitted.
-    pub fn next_place(&self) -> Place {
+    pub(crate) fn next_place(&self) -> Place {
         let number = self.net.nodes.len() + 1;
         Place::named(&format!("n{number}"), &format!("cloud-{number}/zone-a"))
     }

@@ -27,7 +27,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use fault::{Check, Fault};
+pub(crate) use fault::Fault;
 pub use script::Script;
 
 use self::life::Life;

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::protocols::TangBinding;
 
 /// The operators, who are also admins. Two of them endorse a change, and three are always a majority.
-pub const FOUNDERS: [&str; 3] = ["ann", "bob", "cleo"];
+pub(crate) const FOUNDERS: [&str; 3] = ["ann", "bob", "cleo"];
 /// A machine and a quorum key that are never refused, for checks that need one.
-pub const FIRST_MACHINE: &str = "first";
-pub const FIRST_KEY: &str = "pay/disks/first";
+pub(crate) const FIRST_MACHINE: &str = "first";
+pub(crate) const FIRST_KEY: &str = "pay/disks/first";
 /// The limit for [`Model::data`], because each check opens all of it.
 const MOST_DATA: usize = 10;
 
 #[derive(Debug, Clone, Default)]
-pub struct Model {
+pub(crate) struct Model {
     /// Keys by path.
     pub keys: BTreeMap<String, Key>,
     pub machines: BTreeMap<String, Machine>,
@@ -60,7 +60,7 @@ pub struct Key {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyState {
+pub(crate) enum KeyState {
     Active,
     /// Its destruction is endorsed, and can be cancelled today.
     Doomed,
@@ -78,7 +78,7 @@ pub struct Machine {
 
 /// A machine of the fleet, with one volume under its own key.
 #[derive(Debug, Clone, Default)]
-pub struct Member {
+pub(crate) struct Member {
     pub key: String,
     /// The id of the volume's version.
     pub version: String,
@@ -89,7 +89,7 @@ pub struct Member {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NodeState {
+pub(crate) enum NodeState {
     Member,
     /// Its disk is destroyed, but it still belongs to the mesh.
     Lost,
@@ -98,7 +98,7 @@ pub enum NodeState {
 }
 
 #[derive(Debug, Clone)]
-pub struct Root {
+pub(crate) struct Root {
     pub id: String,
     pub public_hash: String,
     pub custodians: Vec<String>,
@@ -119,7 +119,7 @@ pub struct Version {
 
 /// Data that depends on the mesh.
 #[derive(Debug, Clone)]
-pub enum Data {
+pub(crate) enum Data {
     Machine(MachineData),
     /// A ciphertext of Vault's transit engine. The plaintext is its name.
     Ciphertext(String),
@@ -130,7 +130,7 @@ pub enum Data {
 
 /// Data that a machine encrypted with a version of a key.
 #[derive(Debug, Clone)]
-pub struct MachineData {
+pub(crate) struct MachineData {
     pub machine: String,
     pub key: String,
     pub version: Version,
@@ -141,7 +141,7 @@ pub struct MachineData {
 }
 
 #[derive(Debug, Clone)]
-pub struct Backup {
+pub(crate) struct Backup {
     pub file: String,
     /// The expectations at its time.
     pub model: Model,
@@ -151,17 +151,17 @@ pub struct Backup {
 
 impl Model {
     /// Returns `weight` if a step is possible and the mesh works, and otherwise 0.
-    pub fn weight(&self, is_possible: bool, weight: usize) -> usize {
+    pub(crate) fn weight(&self, is_possible: bool, weight: usize) -> usize {
         if is_possible && !self.awaits_recovery { weight } else { 0 }
     }
 
     /// Returns true if nodes can leave. The steps for that reshare only one committee, and only in the first tenant.
-    pub fn can_change_nodes(&self) -> bool {
+    pub(crate) fn can_change_nodes(&self) -> bool {
         self.second_tenant.is_none() && !self.has_two_committees
     }
 
     /// Counts the procedures that have begun and not ended. Steps that disturb them add this to their weight.
-    pub fn unfinished(&self) -> usize {
+    pub(crate) fn unfinished(&self) -> usize {
         let replacements = self.roots.iter().filter(|root| root.is_replaced).count().min(2);
         let nodes = self.nodes.values().any(|state| *state != NodeState::Member);
         replacements + usize::from(nodes) + usize::from(!self.keys_in(KeyState::Doomed).is_empty())
@@ -171,27 +171,27 @@ impl Model {
         FOUNDERS.map(str::to_owned).into_iter().chain(self.colleague.clone()).collect()
     }
 
-    pub fn keys_in(&self, state: KeyState) -> Vec<String> {
+    pub(crate) fn keys_in(&self, state: KeyState) -> Vec<String> {
         names(&self.keys, |key| key.state == state)
     }
 
-    pub fn nodes_in(&self, state: NodeState) -> Vec<String> {
+    pub(crate) fn nodes_in(&self, state: NodeState) -> Vec<String> {
         names(&self.nodes, |node| *node == state)
     }
 
-    pub fn running_nodes(&self) -> Vec<String> {
+    pub(crate) fn running_nodes(&self) -> Vec<String> {
         names(&self.nodes, |node| *node != NodeState::Lost)
     }
 
-    pub fn has_lost_node(&self) -> bool {
+    pub(crate) fn has_lost_node(&self) -> bool {
         !self.nodes_in(NodeState::Lost).is_empty()
     }
 
-    pub fn permitted_machines(&self) -> Vec<String> {
+    pub(crate) fn permitted_machines(&self) -> Vec<String> {
         names(&self.machines, |machine| machine.revoked_by.is_none())
     }
 
-    pub fn revoked_machines(&self) -> Vec<String> {
+    pub(crate) fn revoked_machines(&self) -> Vec<String> {
         names(&self.machines, |machine| machine.revoked_by.is_some())
     }
 
@@ -200,12 +200,12 @@ impl Model {
         names(&self.data, |data| matches!(data, Data::Machine(data) if data.is_volume && self.permits(data)))
     }
 
-    pub fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.data.len() < MOST_DATA
     }
 
     /// Returns true if neither the machine nor the key is refused.
-    pub fn permits(&self, data: &MachineData) -> bool {
+    pub(crate) fn permits(&self, data: &MachineData) -> bool {
         self.machines[&data.machine].revoked_by.is_none() && self.keys[&data.key].state == KeyState::Active
     }
 
@@ -215,7 +215,7 @@ impl Model {
     }
 
     /// Lets days pass, in which nodes erase the keys whose destruction was endorsed by name.
-    pub fn pass(&mut self, days: u64) {
+    pub(crate) fn pass(&mut self, days: u64) {
         self.day += days;
         for key in self.keys.values_mut().filter(|key| key.state == KeyState::Doomed) {
             key.state = KeyState::Erased;
@@ -224,13 +224,13 @@ impl Model {
     }
 
     /// Gives up the gateway's clients and their data.
-    pub fn give_up_clients(&mut self) {
+    pub(crate) fn give_up_clients(&mut self) {
         (self.has_clients, self.gave_up_clients) = (false, true);
         self.data.retain(|_, data| matches!(data, Data::Machine(_)));
     }
 
     /// Forgets the data whose machine or key no longer exists.
-    pub fn forget_orphans(&mut self) {
+    pub(crate) fn forget_orphans(&mut self) {
         self.data.retain(|_, data| {
             let Data::Machine(data) = data else { return true };
             let has_key = self.keys.get(&data.key).is_some_and(|key| key.state != KeyState::Erased);

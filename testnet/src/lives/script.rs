@@ -11,22 +11,22 @@ use super::steps::{self, Step, disaster, production, refusals, roots, second_ten
 /// The source of a step's choices. A choice depends only on the number and the question, so it stays the same when
 /// shrinking removes other steps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Dice(pub u64);
+pub(crate) struct Dice(pub u64);
 
 impl Dice {
     /// Returns a number below `limit`.
-    pub fn below(self, limit: u64, question: &str) -> u64 {
+    pub(crate) fn below(self, limit: u64, question: &str) -> u64 {
         let hash = Sha256::digest(format!("{} {question}", self.0));
         hash.iter().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte)) % limit
     }
 
     /// Returns true in one of `cases` cases.
-    pub fn one_in(self, cases: u64, question: &str) -> bool {
+    pub(crate) fn one_in(self, cases: u64, question: &str) -> bool {
         self.below(cases, question) == 0
     }
 
     /// Returns the names in a random order.
-    pub fn shuffle<S: AsRef<str>>(self, names: impl IntoIterator<Item = S>) -> Vec<String> {
+    pub(crate) fn shuffle<S: AsRef<str>>(self, names: impl IntoIterator<Item = S>) -> Vec<String> {
         let mut names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
         names.sort_by_cached_key(|name| self.below(u64::MAX, name));
         names
@@ -36,7 +36,7 @@ impl Dice {
     ///
     /// # Panics
     /// If there is none, which the step's weight has to exclude.
-    pub fn pick<S: AsRef<str>>(self, names: impl IntoIterator<Item = S>) -> String {
+    pub(crate) fn pick<S: AsRef<str>>(self, names: impl IntoIterator<Item = S>) -> String {
         self.shuffle(names).into_iter().next().expect("a step with a weight has something to choose from")
     }
 

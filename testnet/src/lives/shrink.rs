@@ -3,7 +3,7 @@
 /// Removes ever smaller parts of `items`, but never the last item, at which the sequence fails.
 ///
 /// `fails` returns the part of a sequence that ran if it still fails. It is called at most `attempts` times.
-pub fn shorten<T: Clone, E>(
+pub(crate) fn shorten<T: Clone, E>(
     mut items: Vec<T>,
     mut attempts: usize,
     mut fails: impl FnMut(&[T]) -> Result<Option<Vec<T>>, E>,

@@ -22,7 +22,7 @@ pub const NITRO_TPM_FILE: &str = "nitro-tpm-root.pem";
 pub const SPIFFE_FILE: &str = "spiffe-bundle.json";
 
 /// The private keys, readable only by their owner.
-pub const KEYS_FILE: &str = "clouds.json";
+pub(crate) const KEYS_FILE: &str = "clouds.json";
 
 const DAY: u64 = 86_400;
 
@@ -82,7 +82,7 @@ impl Authority {
     }
 
     /// Returns Google's key as a JSON Web Key Set.
-    pub fn google_key_set(&self) -> String {
+    pub(crate) fn google_key_set(&self) -> String {
         keymesh_clouds::oidc::key_set(&[&Signer::load(gcp::KEY_ID, &self.google.key_pem())])
     }
 
@@ -105,7 +105,7 @@ impl Authority {
     }
 
     /// Creates a JWT-SVID of the trust domain `example.org`, valid for five minutes.
-    pub fn spiffe_token(&self, path: &str, audience: &str) -> String {
+    pub(crate) fn spiffe_token(&self, path: &str, audience: &str) -> String {
         let now = wall_now().0 / 1000;
         let claims =
             json!({ "sub": format!("spiffe://example.org/{path}"), "aud": [audience], "iat": now, "exp": now + 300 });

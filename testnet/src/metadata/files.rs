@@ -11,7 +11,7 @@ use axum::http::{StatusCode, Uri};
 use super::{Running, listen_on, run};
 
 /// Serves the files in `dir` on `listen`, in a separate thread. Only the last part of a request's path counts.
-pub fn serve_files(dir: PathBuf, listen: SocketAddr) -> io::Result<Running> {
+pub(crate) fn serve_files(dir: PathBuf, listen: SocketAddr) -> io::Result<Running> {
     let (listener, address) = listen_on(listen)?;
     run(listener, address, Router::new().fallback(answer).with_state(dir))
 }

@@ -29,7 +29,7 @@ use x509_cert::spki::AlgorithmIdentifierOwned;
 use super::wall_now;
 
 /// The file to which [`make_signer`] writes the key and the certificate.
-pub const SIGNER_FILE: &str = "metadata-signer.pem";
+pub(crate) const SIGNER_FILE: &str = "metadata-signer.pem";
 /// The file to which [`make_signer`] writes the certificate, for a tenant to pin.
 pub const CERTIFICATE_FILE: &str = "metadata-certificate.pem";
 
@@ -87,7 +87,7 @@ pub struct Signer {
 
 impl Signer {
     /// Reads the key and the certificate from one PEM text, in any order.
-    pub fn from_pem(text: &str) -> Result<Self, SignerError> {
+    pub(crate) fn from_pem(text: &str) -> Result<Self, SignerError> {
         let key = pem_block(text, "PRIVATE KEY")?;
         let key = key.lines().filter(|line| !line.starts_with('-')).map(str::trim).collect::<String>();
         let key = BASE64.decode(key.as_bytes()).map_err(|_| SignerError::Key)?;

@@ -25,7 +25,7 @@ use crate::protocols::aws_authorization;
 /// The IAM role of all instances.
 pub const ROLE: &str = "web";
 /// The `iss` of the tokens.
-pub const ISSUER: &str = "https://tokens.sts.example";
+pub(crate) const ISSUER: &str = "https://tokens.sts.example";
 const ACCESS_KEY: [&str; 2] = ["ASIAEXAMPLE", "example/secret+key"];
 
 /// A running emulator.
@@ -50,7 +50,7 @@ impl Sts {
     }
 
     /// Starts it on a free port of this address. Its certificate is still for 127.0.0.1, where a guest finds it.
-    pub fn start_at(host: Ipv4Addr) -> io::Result<Self> {
+    pub(crate) fn start_at(host: Ipv4Addr) -> io::Result<Self> {
         let authority = Signer::root("sts-root", KeyType::Rsa);
         let server = authority.signer("sts", KeyType::Rsa, &Purpose { service: &["127.0.0.1"], ..Purpose::default() });
         let key = PrivateKeyDer::from_pem_slice(server.key_pem().as_bytes()).map_err(io::Error::other)?;
@@ -68,7 +68,7 @@ impl Sts {
     }
 
     /// Returns the keys of its tokens, as a JSON Web Key Set.
-    pub fn key_set(&self) -> String {
+    pub(crate) fn key_set(&self) -> String {
         oidc::key_set(&[&self.account.key])
     }
 

@@ -23,7 +23,7 @@ use crate::testnet::TIMEOUT;
 const BODY_BYTES: usize = 1024 * 1024;
 
 /// A connection with TLS.
-pub type TlsStream = StreamOwned<ClientConnection, TcpStream>;
+pub(crate) type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
 /// A server with TLS, whose certificate the client verifies.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ impl TlsServer {
     }
 
     /// Verifies certificates by a clock that is ahead of this machine's.
-    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+    pub(crate) fn set_clock_ahead(&mut self, ahead: Duration) {
         Arc::make_mut(&mut self.config).time_provider = Arc::new(ClockAhead(ahead));
     }
 
@@ -121,7 +121,7 @@ pub fn connect(address: SocketAddr) -> Result<TcpStream, TestnetError> {
 }
 
 /// Sends an HTTP request without TLS.
-pub fn send_plain(
+pub(crate) fn send_plain(
     address: SocketAddr,
     target: (&str, &str),
     fields: &[(&str, &str)],

@@ -52,7 +52,7 @@ impl KmipClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn create_named(&self, name: &str) -> Result<String, RequestError> {
+    pub(crate) fn create_named(&self, name: &str) -> Result<String, RequestError> {
         self.create_with(Some(name))
     }
 
@@ -60,7 +60,7 @@ impl KmipClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn activate(&self, id: &str) -> Result<(), RequestError> {
+    pub(crate) fn activate(&self, id: &str) -> Result<(), RequestError> {
         self.send(Operation::Activate, |payload| payload.text(tags::UNIQUE_IDENTIFIER, id), |_| Ok(Some(())))
     }
 
@@ -109,7 +109,7 @@ impl KmipClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn locate(&self, name: &str) -> Result<Vec<String>, RequestError> {
+    pub(crate) fn locate(&self, name: &str) -> Result<Vec<String>, RequestError> {
         let text = |id: Value<'_>| if let Value::Text(id) = id { Some(id.to_owned()) } else { None };
         self.send(
             Operation::Locate,

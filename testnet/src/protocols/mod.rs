@@ -9,12 +9,14 @@ mod tang;
 mod vault;
 mod xks;
 
-pub use connection::{TlsServer, get_plain};
+pub(crate) use connection::TlsServer;
+pub use connection::get_plain;
 pub use kmip::KmipClient;
-pub use kms2::KmsClient;
-pub use tang::{TangBinding, TangClient};
+pub(crate) use kms2::KmsClient;
+pub(crate) use tang::TangBinding;
+pub use tang::TangClient;
 pub use vault::VaultClient;
-pub use xks::{XksClient, XksConnection, aws_authorization};
+pub(crate) use xks::{XksClient, aws_authorization};
 
 use crate::error::TestnetError;
 use crate::search::Needle;

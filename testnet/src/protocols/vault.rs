@@ -37,7 +37,7 @@ impl VaultClient {
     }
 
     /// Returns a client that logs in with an issuer's token instead.
-    pub fn with_token(self, role: &str, token: &str) -> Self {
+    pub(crate) fn with_token(self, role: &str, token: &str) -> Self {
         Self { token_login: Some(json!({ "role": role, "jwt": token })), ..self }
     }
 
@@ -46,7 +46,7 @@ impl VaultClient {
     }
 
     /// Verifies the gateway's certificate by a clock that is ahead of this machine's.
-    pub fn set_clock_ahead(&mut self, ahead: Duration) {
+    pub(crate) fn set_clock_ahead(&mut self, ahead: Duration) {
         self.server.set_clock_ahead(ahead);
     }
 
@@ -65,7 +65,7 @@ impl VaultClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn decrypt(&self, ciphertext: &str) -> Result<String, RequestError> {
+    pub(crate) fn decrypt(&self, ciphertext: &str) -> Result<String, RequestError> {
         let decrypted = self.transit(&format!("decrypt/{TRANSIT_KEY}"), &json!({ "ciphertext": ciphertext }))?;
         let bytes = decrypted["plaintext"].as_str().and_then(|text| BASE64.decode(text.as_bytes()).ok());
         let plaintext = bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
@@ -76,7 +76,7 @@ impl VaultClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn decrypt_in(&self, session: &str, ciphertext: &str) -> Result<Value, RequestError> {
+    pub(crate) fn decrypt_in(&self, session: &str, ciphertext: &str) -> Result<Value, RequestError> {
         let (path, body) = (format!("/v1/transit/decrypt/{TRANSIT_KEY}"), json!({ "ciphertext": ciphertext }));
         succeeded(&self.send(("POST", &path), Some(session), Some(&body))?)
     }
@@ -85,7 +85,7 @@ impl VaultClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn rotate(&self) -> Result<(), RequestError> {
+    pub(crate) fn rotate(&self) -> Result<(), RequestError> {
         self.transit(&format!("keys/{TRANSIT_KEY}/rotate"), &json!({})).map(drop)
     }
 
@@ -139,7 +139,7 @@ impl VaultClient {
     ///
     /// # Errors
     /// [`RequestError`].
-    pub fn delete(&self, path: &str) -> Result<(), RequestError> {
+    pub(crate) fn delete(&self, path: &str) -> Result<(), RequestError> {
         succeeded(&self.send(("DELETE", &format!("/v1/secret/metadata/{path}")), Some(&self.log_in()?), None)?)
             .map(drop)
     }
@@ -151,7 +151,7 @@ impl VaultClient {
     }
 
     /// Reads a secret in an existing session.
-    pub fn read_in(&self, session: &str, path: &str) -> Result<Value, RequestError> {
+    pub(crate) fn read_in(&self, session: &str, path: &str) -> Result<Value, RequestError> {
         succeeded(&self.send(("GET", &format!("/v1/secret/data/{path}")), Some(session), None)?)
     }
 

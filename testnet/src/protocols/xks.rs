@@ -132,7 +132,7 @@ impl XksClient {
 }
 
 /// Signs a POST with AWS's Signature Version 4, without the code under test. `service` is `REGION/NAME`, and `headers` are sorted.
-pub fn aws_authorization(
+pub(crate) fn aws_authorization(
     [id, secret]: [&str; 2],
     service: &str,
     path: &str,

@@ -26,7 +26,7 @@ const FRAME: usize = 44;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct AlteredAudit {
+pub(crate) struct AlteredAudit {
     mesh: ScenarioMesh,
     key: String,
     /// The number of the last record that the other nodes have seen.

@@ -51,7 +51,7 @@ const DAMAGE: &str = r#"
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Appliance {
+pub(crate) struct Appliance {
     net: Testnet,
     machine: Option<Machine>,
     running: Option<RunningAppliance>,

@@ -18,7 +18,7 @@ const POLICY: &str = "permit (principal, action == Action::\"release\", resource
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Approvals {
+pub(crate) struct Approvals {
     mesh: ScenarioMesh,
     /// A key of a leased keyring and one of a quorum keyring.
     keys: [(String, &'static str); 2],

@@ -56,7 +56,7 @@ has_runs() { [ "$(ls /mnt/nas/keymesh/*/*/2*/00000000-* | wc -l)" = "$1" ]; }"#;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct BackupUnits {
+pub(crate) struct BackupUnits {
     net: Testnet,
     machines: Vec<Machine>,
 }

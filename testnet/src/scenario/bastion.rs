@@ -38,7 +38,7 @@ const RETRY_SECONDS: u32 = 60;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Bastion {
+pub(crate) struct Bastion {
     mesh: ScenarioMesh,
     networks: Option<Networks>,
     instance: Option<Instance>,

@@ -35,7 +35,7 @@ const PADDED: usize = 8000;
 
 /// A mesh whose tenant trusts Google and a simulated Intel, and has a quorum key for confidential machines.
 #[derive(Debug)]
-pub struct Confidential {
+pub(crate) struct Confidential {
     pub(super) mesh: ScenarioMesh,
     /// The id of the key, and the public hash of its root.
     pub(super) key: (String, String),

@@ -54,7 +54,7 @@ const UNITS: [(&str, &str); 4] = [
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct ConfidentialImage(Confidential);
+pub(crate) struct ConfidentialImage(Confidential);
 
 impl ScenarioSteps for ConfidentialImage {
     const NAME: &'static str = "confidential-image";

@@ -30,7 +30,7 @@ const INSTANCE: &str = "i-0aaaaaaaaaaaaaaa1";
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct ContinuousBackup {
+pub(crate) struct ContinuousBackup {
     store: Option<Store>,
     mesh: ScenarioMesh,
     key: String,

@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct CopiedFolder {
+pub(crate) struct CopiedFolder {
     mesh: ScenarioMesh,
 }
 

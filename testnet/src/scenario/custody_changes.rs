@@ -28,7 +28,7 @@ const RETRY_SECONDS: u32 = 10;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct CustodyChanges {
+pub(crate) struct CustodyChanges {
     mesh: ScenarioMesh,
     /// A key of a leased keyring and one of a quorum keyring.
     keys: (String, String),

@@ -63,7 +63,7 @@ const SAMPLE: [&str; 4] = ["offer-key", "call-deals", "commit", "old-share-erase
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct CustodyKills {
+pub(crate) struct CustodyKills {
     mesh: ScenarioMesh,
     epoch: u32,
     table: Vec<Value>,

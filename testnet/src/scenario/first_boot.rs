@@ -36,7 +36,7 @@ const GROWTH: u64 = 16 << 20;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct FirstBoot {
+pub(crate) struct FirstBoot {
     mesh: ScenarioMesh,
     site: Option<Site>,
     /// The machine of the current case.

@@ -44,7 +44,7 @@ const POLICY: &str = "permit (principal, action == Action::\"release\", resource
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct HalfAYear {
+pub(crate) struct HalfAYear {
     mesh: ScenarioMesh,
     key: String,
     /// The number of nightly backups so far.

@@ -25,7 +25,7 @@ when { context.launched_by == \"deploy\" };
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Halt {
+pub(crate) struct Halt {
     mesh: ScenarioMesh,
     /// The keys of a leased and of a quorum keyring.
     keys: [String; 2],

@@ -25,7 +25,7 @@ const TERM: &str = "hardware term bank";
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct HardwareRoot {
+pub(crate) struct HardwareRoot {
     mesh: ScenarioMesh,
     /// The configuration of the tokens.
     tokens: String,

@@ -29,7 +29,7 @@ const CLOSING: Duration = Duration::from_secs(20);
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct KeysInMemory {
+pub(crate) struct KeysInMemory {
     mesh: ScenarioMesh,
     /// The ids and classes of the keys that the test has planted.
     keys: Vec<(String, &'static str)>,

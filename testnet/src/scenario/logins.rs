@@ -51,12 +51,12 @@ impl LoginSite {
     }
 
     /// Registers a client of both gateways.
-    pub fn add_client(&self, report: &mut Observed, options: &str) -> Result<String, TestnetError> {
+    pub(crate) fn add_client(&self, report: &mut Observed, options: &str) -> Result<String, TestnetError> {
         let machines: Vec<&str> = self.gateways.iter().map(|gateway| gateway.instance.subject.as_str()).collect();
         self.run(report, &format!("client add {options} --protocol vault --gateway {}", machines.join(" ")))
     }
 
-    pub fn start_gateways(&mut self) -> Result<(), TestnetError> {
+    pub(crate) fn start_gateways(&mut self) -> Result<(), TestnetError> {
         self.gateways.iter_mut().try_for_each(|gateway| gateway.start(&self.mesh.net, CLUSTER_CLIENT))
     }
 
@@ -68,7 +68,7 @@ impl LoginSite {
     }
 
     /// Checks that the audit log shows a client's subject.
-    pub fn expect_subject(&self, client: &str, subject: &str) -> Result<(), TestnetError> {
+    pub(crate) fn expect_subject(&self, client: &str, subject: &str) -> Result<(), TestnetError> {
         let log = self.mesh.text_as_admin(&["audit", "--client", client])?;
         promised!(log.contains(&format!("sub {subject}")), "the audit log does not show {subject}:\n{log}");
         Ok(())
@@ -77,7 +77,7 @@ impl LoginSite {
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Logins {
+pub(crate) struct Logins {
     site: LoginSite,
     issuer: KeyServer,
     key: Signer,

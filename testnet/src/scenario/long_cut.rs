@@ -35,7 +35,7 @@ const PREDICTED: ([(&str, &str, usize); 4], &[&str]) =
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct LongCut {
+pub(crate) struct LongCut {
     mesh: ScenarioMesh,
 }
 

@@ -24,7 +24,7 @@ const STRANGER: &str = "n4";
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct LostAudit {
+pub(crate) struct LostAudit {
     mesh: ScenarioMesh,
     key: String,
     /// The sequence numbers of the releases in the log that is lost.
@@ -111,7 +111,7 @@ impl LostAudit {
 ///
 /// # Errors
 /// [`TestnetError::Waited`] with the numbers.
-pub fn wait_copied(net: &Testnet, node: usize) -> Result<(Duration, u64), TestnetError> {
+pub(crate) fn wait_copied(net: &Testnet, node: usize) -> Result<(Duration, u64), TestnetError> {
     let mut records = 0;
     let took = net.wait("copies of all audit records", TIMEOUT, || {
         let metrics = net.nodes[node].client()?.get_text("/metrics")?;
@@ -222,7 +222,7 @@ const BACK: Step<LostAudit> = Step {
 ///
 /// # Errors
 /// [`TestnetError::Waited`] with the progress.
-pub fn wait_copied_until(net: &Testnet, node: usize, last: u64) -> Result<(), TestnetError> {
+pub(crate) fn wait_copied_until(net: &Testnet, node: usize, last: u64) -> Result<(), TestnetError> {
     let note = net.nodes[node].data().join("audit").join("copied.json");
     net.wait("copies of the new records", TIMEOUT, || {
         let text = fs::read(&note).unwrap_or_default();

@@ -26,7 +26,7 @@ const INSTANCE: &str = "i-0aaaaaaaaaaaaaaa1";
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct LostCustodians {
+pub(crate) struct LostCustodians {
     mesh: ScenarioMesh,
     key: String,
 }

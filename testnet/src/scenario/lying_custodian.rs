@@ -42,7 +42,7 @@ const RETRY_SECONDS: u32 = 10;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct LyingCustodian {
+pub(crate) struct LyingCustodian {
     mesh: ScenarioMesh,
     vault: String,
     disks: String,

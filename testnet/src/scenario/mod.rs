@@ -4,42 +4,42 @@
 //! names the scenario, its nodes and its steps in order. Add a line to [`ALL`] to list and run it. [`scenario_mesh`]
 //! has what most scenarios need: users, a tenant, a root, keys, and instances that request them.
 
-pub mod altered_audit;
+pub(crate) mod altered_audit;
 pub mod appliance;
 pub mod approvals;
-pub mod backup_units;
+pub(crate) mod backup_units;
 pub mod bastion;
 pub mod boot;
 pub mod clients;
 pub mod confidential;
-pub mod confidential_image;
+pub(crate) mod confidential_image;
 pub mod continuous_backup;
-pub mod copied_folder;
+pub(crate) mod copied_folder;
 pub mod copies;
-pub mod custody_changes;
-pub mod custody_kills;
+pub(crate) mod custody_changes;
+pub(crate) mod custody_kills;
 pub mod evidence;
-pub mod first_boot;
-pub mod half_a_year;
+pub(crate) mod first_boot;
+pub(crate) mod half_a_year;
 pub mod halt;
-pub mod hardware_root;
-pub mod keys_in_memory;
+pub(crate) mod hardware_root;
+pub(crate) mod keys_in_memory;
 pub mod logins;
-pub mod long_cut;
-pub mod lost_audit;
-pub mod lost_custodians;
-pub mod lying_custodian;
-pub mod old_keys;
+pub(crate) mod long_cut;
+pub(crate) mod lost_audit;
+pub(crate) mod lost_custodians;
+pub(crate) mod lying_custodian;
+pub(crate) mod old_keys;
 pub mod packages;
 pub mod planned;
 pub mod pods;
-pub mod post_quantum;
-pub mod provider_only;
+pub(crate) mod post_quantum;
+pub(crate) mod provider_only;
 pub mod recovery;
-pub mod replace_root;
+pub(crate) mod replace_root;
 pub mod restore;
-pub mod restored_backup;
-pub mod scenario_mesh;
+pub(crate) mod restored_backup;
+pub(crate) mod scenario_mesh;
 pub mod sealers;
 pub mod teams;
 pub mod tenant_file;
@@ -73,7 +73,7 @@ pub trait ScenarioSteps: Sized + 'static {
 }
 
 /// The mesh after a scenario, and the result.
-pub type ScenarioResult = (Testnet, Result<(), StepFailed>);
+pub(crate) type ScenarioResult = (Testnet, Result<(), StepFailed>);
 
 /// A scenario without the type of its state.
 #[derive(Debug, Clone, Copy)]

@@ -26,7 +26,7 @@ use crate::topology::{Place, THREE_NODES};
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct OldKeys {
+pub(crate) struct OldKeys {
     mesh: ScenarioMesh,
     /// The rights in the tenant's document before the old key is used.
     before: Value,

@@ -71,7 +71,7 @@ const ANSWERS: &str = "for _ in $(seq 600); do\n\
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Packages {
+pub(crate) struct Packages {
     net: Testnet,
     machines: Vec<Machine>,
 }

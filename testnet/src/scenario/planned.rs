@@ -13,7 +13,7 @@ use crate::topology::Place;
 
 /// The programs, and the directory for the meshes.
 #[derive(Debug)]
-pub struct Planned {
+pub(crate) struct Planned {
     net: Testnet,
 }
 

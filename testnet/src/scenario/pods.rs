@@ -21,7 +21,7 @@ const ROLES: [&str; 2] = ["payments/prod/web", "payments/staging/web"];
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Pods {
+pub(crate) struct Pods {
     site: LoginSite,
     clusters: Vec<Cluster>,
 }

@@ -11,7 +11,7 @@ use crate::topology::{FOUR_CLOUDS, Place};
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct PostQuantum {
+pub(crate) struct PostQuantum {
     recovery: Recovery,
     /// All keys, each with the class of its keyring.
     keys: Vec<(String, &'static str)>,

@@ -31,7 +31,7 @@ const LEASE: u64 = 6;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct ProviderOnly {
+pub(crate) struct ProviderOnly {
     mesh: ScenarioMesh,
     /// A keyring that is leased before the customer's nodes fail, and its key.
     disks: (String, String),

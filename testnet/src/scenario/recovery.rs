@@ -76,7 +76,7 @@ static TENANTS: [&str; 24] = [
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Recovery {
+pub(crate) struct Recovery {
     pub(super) mesh: ScenarioMesh,
     pub(super) key: String,
     /// The tenants of the cases.

@@ -32,7 +32,7 @@ const RETRY_SECONDS: u32 = 60;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct ReplaceRoot {
+pub(crate) struct ReplaceRoot {
     mesh: ScenarioMesh,
     /// A key of a leased and one of a quorum keyring, which instances request all the time.
     keys: [String; 2],

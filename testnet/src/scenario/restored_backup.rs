@@ -32,7 +32,7 @@ const OLD: &str = "gcp-1";
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct RestoredBackup {
+pub(crate) struct RestoredBackup {
     mesh: ScenarioMesh,
     vault: String,
     disks: String,

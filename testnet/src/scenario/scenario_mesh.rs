@@ -15,11 +15,11 @@ use crate::testnet::{TIMEOUT, Testnet};
 use crate::tool::Json;
 
 /// The time until all nodes must have the same data.
-pub const EQUAL: Duration = TIMEOUT;
+pub(crate) const EQUAL: Duration = TIMEOUT;
 
 /// A mesh with its current tenant and instance.
 #[derive(Debug)]
-pub struct ScenarioMesh {
+pub(crate) struct ScenarioMesh {
     pub net: Testnet,
     tenant: Option<Tenant>,
     instance: Option<Instance>,
@@ -56,7 +56,7 @@ impl ScenarioMesh {
     }
 
     /// Like [`ScenarioMesh::begin`], but places the tenant in these zones only.
-    pub fn begin_in(
+    pub(crate) fn begin_in(
         &mut self,
         founders: &[&str],
         tenant: &'static str,
@@ -83,7 +83,7 @@ impl ScenarioMesh {
     }
 
     /// Sets the tenant for the next commands.
-    pub fn use_tenant(&mut self, tenant: Tenant) {
+    pub(crate) fn use_tenant(&mut self, tenant: Tenant) {
         self.tenant = Some(tenant);
     }
 
@@ -96,7 +96,7 @@ impl ScenarioMesh {
     }
 
     /// Sets the admins who run the next commands.
-    pub fn led_by(&mut self, admins: &[&'static str]) {
+    pub(crate) fn led_by(&mut self, admins: &[&'static str]) {
         if let Some(tenant) = &mut self.tenant {
             tenant.admins = admins.to_vec();
         }
@@ -114,7 +114,7 @@ impl ScenarioMesh {
     ///
     /// # Errors
     /// [`TestnetError::Unexpected`] if it succeeds.
-    pub fn refused_command(&self, line: &[&str]) -> Result<Value, TestnetError> {
+    pub(crate) fn refused_command(&self, line: &[&str]) -> Result<Value, TestnetError> {
         let tenant = self.tenant()?;
         let answer = self.net.cli_as(tenant.admins[0]).with(["--tenant", &tenant.id]).run(line)?;
         promised!(!answer.succeeded(), "`{}` succeeded, but should be refused", answer.command);
@@ -125,14 +125,14 @@ impl ScenarioMesh {
     ///
     /// # Errors
     /// [`TestnetError::Command`] if it fails.
-    pub fn text_as_admin(&self, line: &[&str]) -> Result<String, TestnetError> {
+    pub(crate) fn text_as_admin(&self, line: &[&str]) -> Result<String, TestnetError> {
         let tenant = self.tenant()?;
         let line: Vec<&str> = ["--tenant", &tenant.id].into_iter().chain(line.iter().copied()).collect();
         self.net.text_as(tenant.admins[0], &line)
     }
 
     /// Waits until the tenant has a block with at least this number.
-    pub fn wait_block(&self, number: u64) -> Result<Duration, TestnetError> {
+    pub(crate) fn wait_block(&self, number: u64) -> Result<Duration, TestnetError> {
         self.net.wait_block(self.tenant()?, number)
     }
 
@@ -194,7 +194,7 @@ impl ScenarioMesh {
 
     /// Lets the instance request a key of a quorum keyring continuously, and `second` one of a leased keyring. Each request
     /// is retried for this many seconds.
-    pub fn start_load(
+    pub(crate) fn start_load(
         &mut self,
         second: &Instance,
         quorum: &str,
@@ -223,7 +223,7 @@ impl ScenarioMesh {
     ///
     /// # Errors
     /// [`TestnetError::Unexpected`] if one failed, or if there were none.
-    pub fn end_load(
+    pub(crate) fn end_load(
         &mut self,
         report: &mut Observed,
     ) -> Result<Vec<(&'static str, Vec<KeyRequestResult>)>, TestnetError> {
@@ -267,12 +267,12 @@ impl ScenarioMesh {
 }
 
 /// Returns the command that proposes a root with these committees.
-pub fn root_line<'c>(committees: &[&'c str]) -> Vec<&'c str> {
+pub(crate) fn root_line<'c>(committees: &[&'c str]) -> Vec<&'c str> {
     ["root", "create"].into_iter().chain(committees.iter().flat_map(|committee| ["--committee", committee])).collect()
 }
 
 /// Prints and records a refusal.
-pub fn say_refused(report: &mut Observed, what: &str, refused: &Refused) {
+pub(crate) fn say_refused(report: &mut Observed, what: &str, refused: &Refused) {
     report.say(format!("{what}: {} ({})", refused.message, refused.code));
     report.note(what, serde_json::json!({ "code": refused.code, "message": refused.message }));
 }

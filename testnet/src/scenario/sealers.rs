@@ -29,7 +29,7 @@ const CREDENTIAL: &str = "n1.unlock";
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Sealers {
+pub(crate) struct Sealers {
     mesh: ScenarioMesh,
     key: String,
 }

@@ -15,7 +15,7 @@ use crate::topology::{Place, THREE_NODES};
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Teams {
+pub(crate) struct Teams {
     mesh: ScenarioMesh,
 }
 

@@ -16,7 +16,7 @@ const NOT_YET: i32 = 7;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct TenantFile {
+pub(crate) struct TenantFile {
     mesh: ScenarioMesh,
     /// The content of the team's file.
     file: String,

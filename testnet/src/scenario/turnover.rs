@@ -27,7 +27,7 @@ const NEW_NODE: Place = Place { name: "n4", zone: "aws/eu-west-1b" };
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Turnover {
+pub(crate) struct Turnover {
     mesh: ScenarioMesh,
     key: String,
     /// The first machine that was retired.

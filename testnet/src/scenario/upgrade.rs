@@ -21,7 +21,7 @@ const RETRY_SECONDS: u32 = 10;
 
 /// State that the steps share.
 #[derive(Debug)]
-pub struct Upgrade {
+pub(crate) struct Upgrade {
     mesh: ScenarioMesh,
     today: Binaries,
     site: Option<ClientSite>,
@@ -89,7 +89,7 @@ const MESH: Step<Upgrade> = Step {
     run: |scenario, report| {
         let released = released::programs(&scenario.today)?;
         scenario.mesh.net.use_programs(released);
-        scenario.mesh.begin(&["founder"], "acme", &["ann", "bob"])?;
+        scenario.mesh.begin(&["founder"], "acme", &["ann"])?;
         let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
         net.create_root(tenant, &["n1", "n2", "n3"], 2)?;
         net.set_up_releases(tenant)?;

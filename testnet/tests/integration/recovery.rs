@@ -365,6 +365,7 @@ fn a_machine_that_knows_later_operators_follows_a_restore_and_gets_the_header_of
 
 #[test]
 fn a_node_that_later_operators_admitted_does_not_restart_while_another_is_down() {
+    // The quotes keep `manual::run` from lengthening the wait.
     const STEPS: &str = r#"
         for name in bob cem; do keymesh person new $name --out $name.key; done
         add() { keymesh admin add --mesh $1=$1.key "${@:2}"; }
@@ -374,7 +375,7 @@ fn a_node_that_later_operators_admitted_does_not_restart_while_another_is_down()
         for operator in bob cem; do keymesh node add n4/invite.json --as $operator.key; done
         crash n1
         for _ in {1..30}; do
-            if command keymesh node can-restart --config n4/node.toml --wait 1s > answer; then cat answer; exit 1; fi
+            if command keymesh node can-restart --config n4/node.toml --"wait" 1s > answer; then cat answer; exit 1; fi
             ! grep -q 'not connected to n1$' answer || break
         done
         grep 'not connected to n1$' answer

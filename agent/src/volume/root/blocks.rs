@@ -6,7 +6,7 @@ use std::path::Path;
 use super::partition::run;
 
 #[derive(Debug)]
-pub struct Blocks {
+pub(crate) struct Blocks {
     group_bytes: u64,
     group_inodes: u64,
     /// The unused bytes, in ascending order. No two ranges touch.
@@ -20,7 +20,7 @@ impl Blocks {
     }
 
     /// Reads only the sizes of the groups, which also works while the file system is in use.
-    pub fn read_groups(device: &Path) -> Result<Self, String> {
+    pub(crate) fn read_groups(device: &Path) -> Result<Self, String> {
         Self::dump(&["-h", &device.to_string_lossy()])
     }
 
@@ -47,7 +47,7 @@ impl Blocks {
     }
 
     /// Returns the free parts of an area, reduced to multiples of `unit`.
-    pub fn free_in(&self, area: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
+    pub(crate) fn free_in(&self, area: Range<u64>, unit: u64) -> impl Iterator<Item = Range<u64>> {
         let reduced = move |free: &Range<u64>| {
             free.start.max(area.start).next_multiple_of(unit)..free.end.min(area.end) / unit * unit
         };
@@ -55,7 +55,7 @@ impl Blocks {
     }
 
     /// Returns the highest inode that certainly keeps its number if the file system shrinks to `bytes`.
-    pub fn last_inode_within(&self, bytes: u64) -> u64 {
+    pub(crate) fn last_inode_within(&self, bytes: u64) -> u64 {
         bytes / self.group_bytes * self.group_inodes
     }
 }

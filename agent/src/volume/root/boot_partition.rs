@@ -166,7 +166,7 @@ fn table_if_movable(disk: &Path) -> Result<Table, String> {
 }
 
 /// Returns true if a run was interrupted after it mounted the new `/boot` and before GRUB was set up to read it.
-pub fn needs_grub_setup() -> bool {
+pub(crate) fn needs_grub_setup() -> bool {
     Path::new(UNREAD).exists()
 }
 
@@ -174,7 +174,7 @@ pub fn needs_grub_setup() -> bool {
 ///
 /// # Errors
 /// A message that names the failed step. It is safe to try again.
-pub fn set_up_grub(disk: &Path, id: &str) -> Result<(), String> {
+pub(crate) fn set_up_grub(disk: &Path, id: &str) -> Result<(), String> {
     let before = read_fstab()?;
     if !fstab::mounts(&before, "/boot") {
         fstab::replace(Path::new(fstab::PATH), &fstab::with_boot(&before, id)).map_err(unwritten)?;

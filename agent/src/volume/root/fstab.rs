@@ -22,7 +22,7 @@ pub fn mounts(fstab: &str, place: &str) -> bool {
 }
 
 /// Returns the mount points below `/boot`, such as `/boot/efi`.
-pub fn below_boot(fstab: &str) -> Vec<String> {
+pub(crate) fn below_boot(fstab: &str) -> Vec<String> {
     entries(fstab).map(|(_, place)| place).filter(|place| place.starts_with("/boot/")).map(str::to_owned).collect()
 }
 
@@ -43,7 +43,7 @@ pub fn rename_root(fstab: &str, name: &str) -> String {
 }
 
 /// Returns the lines with a new one for `/boot`, the ext4 file system `id`. It precedes mount points below `/boot`.
-pub fn with_boot(fstab: &str, id: &str) -> String {
+pub(crate) fn with_boot(fstab: &str, id: &str) -> String {
     let mut lines: Vec<&str> = fstab.lines().collect();
     let at = lines.iter().position(|line| !below_boot(line).is_empty()).unwrap_or(lines.len());
     let new = format!("UUID={id} /boot ext4 defaults 0 2");

@@ -74,7 +74,7 @@ pub fn is_interrupted(disk: &impl Disk, size: u64, uuid: &str) -> io::Result<boo
 ///
 /// # Errors
 /// I/O errors of reading and writing. It is safe to try again.
-pub fn install_header(disk: &impl Disk, size: u64, uuid: &str, header: &[u8]) -> io::Result<()> {
+pub(crate) fn install_header(disk: &impl Disk, size: u64, uuid: &str, header: &[u8]) -> io::Result<()> {
     if !is_interrupted(disk, size, uuid)? {
         let mut piece = vec![0; PIECE as usize];
         for at in (0..HEADER).step_by(PIECE as usize) {

@@ -38,11 +38,11 @@ pub use install_header::{HEADER, ROOM};
 use plan::{Plan, Stage};
 
 mod blocks;
-pub mod boot_partition;
+pub(crate) mod boot_partition;
 pub mod dracut;
 pub mod file_system;
 pub mod fstab;
-pub mod install_header;
+pub(crate) mod install_header;
 pub mod partition;
 pub mod plan;
 pub mod restart;

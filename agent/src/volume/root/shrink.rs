@@ -12,7 +12,7 @@ use super::partition::{LoopDevice, run, run_accepting};
 use super::snapshot::{Changes, Mapping};
 
 /// Space for the changes: up to 32 MiB of data move, and all references to them are rewritten.
-pub const CHANGES: u64 = 96 << 20;
+pub(crate) const CHANGES: u64 = 96 << 20;
 
 /// The temporary mount point of `/boot`.
 const BOOT: &str = "/run/keymesh/boot";

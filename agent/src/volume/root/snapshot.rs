@@ -10,7 +10,7 @@ use super::partition::{SECTOR, run};
 const NAME: &str = "keymesh-shrink";
 
 /// The unit in which a snapshot copies and merges, in bytes. A new store has to begin with this many zeros.
-pub const CHUNK: u64 = 4096;
+pub(crate) const CHUNK: u64 = 4096;
 
 /// The changes to a device of `size` bytes. They survive a restart, on the device `store`.
 pub struct Changes<'c> {

@@ -13,7 +13,7 @@ use crate::text::names::{Names, key_path, scope_path};
 use crate::text::time::moment;
 
 /// The decisions of other approvers about one machine.
-pub struct Colleagues<'a> {
+pub(crate) struct Colleagues<'a> {
     pub tenant: &'a PartialState,
     pub names: &'a Names,
     /// The decisions about the tenant's machines.
@@ -32,7 +32,7 @@ impl Colleagues<'_> {
         others.filter(move |said| said.approver != self.me && self.is_in_effect(said))
     }
 
-    /// Returns true if a decision counts. Nodes of earlier versions do not say so.
+    /// Returns true if a decision counts. Only the list of approvals says so itself.
     pub fn is_in_effect(&self, said: &DecisionEntry) -> bool {
         let may_approve = || self.tenant.holds(&said.approver, Role::Approver, self.tenant.place_of_key(&said.key));
         said.in_effect.unwrap_or_else(|| !said.replaced && said.until > self.now && may_approve())
@@ -74,7 +74,7 @@ impl Colleagues<'_> {
 
     /// Returns a note for each key that the machine can open more or less often than this approver permits, because
     /// others approved it for another number of openings. `mine` is `None` for any number.
-    pub fn other_limits(&self, waiting: &[AwaitedEntry], mine: Option<u32>) -> Vec<String> {
+    pub(crate) fn other_limits(&self, waiting: &[AwaitedEntry], mine: Option<u32>) -> Vec<String> {
         let note = |entry: &AwaitedEntry| {
             let approvals = self.about(entry.agent, entry.key).filter(|said| said.verdict == Verdict::Approve);
             let others: Vec<(&DecisionEntry, Option<u32>)> =
@@ -97,7 +97,7 @@ impl Colleagues<'_> {
     }
 
     /// Returns true if this approver cannot approve for a machine because they launched it.
-    pub fn is_launched_by_me(&self, entry: &AwaitedEntry) -> bool {
+    pub(crate) fn is_launched_by_me(&self, entry: &AwaitedEntry) -> bool {
         let keyring: Option<KeyringId> = self.tenant.loaded_keys().get(&entry.key).map(|key| key.keyring);
         keyring.is_some_and(|keyring| self.tenant.has_launched(&self.me, keyring, &entry.facts.launched_by))
     }

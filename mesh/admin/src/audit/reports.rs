@@ -13,7 +13,7 @@ pub(crate) mod former_nodes;
 mod html;
 mod instances;
 mod keys;
-pub mod request_log;
+pub(crate) mod request_log;
 pub(crate) mod sources;
 mod unusual;
 pub mod usage;
@@ -101,7 +101,7 @@ fn key_or_machine(part: &mut PartialTenant, text: &str) -> Result<Topic, AdminEr
 
 /// A table in a report.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Section {
+pub(crate) struct Section {
     title: String,
     columns: Vec<&'static str>,
     rows: Vec<Vec<String>>,
@@ -125,7 +125,7 @@ pub struct Report {
 
 /// The rows of the tables, for scripts. Only those of the selected reports are present.
 #[derive(Debug, Default, Serialize)]
-pub struct Entries {
+pub(crate) struct Entries {
     #[serde(flatten)]
     access: Option<AccessEntries>,
     #[serde(flatten)]

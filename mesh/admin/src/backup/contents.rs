@@ -72,7 +72,7 @@ pub fn documents(
 
 /// Returns the ciphertexts that a backup of a document contains. They belong to keys and keyrings, including keys whose destruction
 /// still waits, and the copies of headers.
-pub fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
+pub(crate) fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
     let of_tenant = |tenant: &TenantState| tenant.wanted_blobs().into_iter().chain(tenant.revocable_blobs());
     document.tenant().into_iter().flat_map(of_tenant).collect()
 }

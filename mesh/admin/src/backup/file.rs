@@ -28,7 +28,7 @@ pub struct Recipient {
 
 /// A backup that is being written.
 #[derive(Debug)]
-pub struct BackupWriter {
+pub(crate) struct BackupWriter {
     path: PathBuf,
     draft: AtomicFile,
     file: File,
@@ -124,7 +124,7 @@ impl BackupReader {
     }
 
     /// Returns the next record, or `None` at the end of a complete backup.
-    pub fn next_record(&mut self) -> Result<Option<Record>, AdminError> {
+    pub(crate) fn next_record(&mut self) -> Result<Option<Record>, AdminError> {
         loop {
             if let Some(record) = self.records.next() {
                 return Ok(Some(record));

@@ -35,12 +35,12 @@ pub fn of_node(name: &str, status: &Status, serving: &BTreeSet<NodeId>) -> Optio
 
 /// Compares the statements in a backup with the document that the nodes have now. Backups of earlier versions do not record
 /// whether their node was cut off.
-pub fn of_backup(contained: &BTreeSet<StatementId>, created: WallTime, now: &Document) -> Option<Outdated> {
+pub(crate) fn of_backup(contained: &BTreeSet<StatementId>, created: WallTime, now: &Document) -> Option<Outdated> {
     lacks(now, |statement| statement.time().plus(IN_FLIGHT) < created && !contained.contains(&statement.id()))
 }
 
 /// Compares one node's copy of a document with what `all` nodes had before. Also returns the number of statements that it lacks.
-pub fn of_copy(copy: &Document, all: &Document) -> (usize, Option<Outdated>) {
+pub(crate) fn of_copy(copy: &Document, all: &Document) -> (usize, Option<Outdated>) {
     let is_missing = |id: &StatementId| copy.graph().get(id).is_none() && !all.is_invalid(id);
     (all.graph().ids().filter(is_missing).count(), lacks(all, |statement| is_missing(&statement.id())))
 }

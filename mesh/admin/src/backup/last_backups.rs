@@ -19,7 +19,7 @@ pub type Tenants = BTreeMap<TenantId, String>;
 
 /// The tenants in the last backup of each key.
 #[derive(Debug)]
-pub struct LastBackups {
+pub(crate) struct LastBackups {
     path: PathBuf,
     by_key: BTreeMap<PrincipalId, Tenants>,
 }

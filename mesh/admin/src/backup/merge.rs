@@ -40,7 +40,7 @@ use crate::text::format::{count, path_text};
 const MAX_NAMED: usize = 10;
 
 /// Passes the objects in a node's directory to its argument.
-pub type DirectoryReader = Box<dyn Fn(&mut dyn FnMut(Entry)) -> Result<(), String>>;
+pub(crate) type DirectoryReader = Box<dyn Fn(&mut dyn FnMut(Entry)) -> Result<(), String>>;
 
 /// A place with data of the mesh.
 pub enum Source {

@@ -35,7 +35,7 @@ const REPLACED_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// If enough voters answer.
-pub fn ensure_lost(
+pub(crate) fn ensure_lost(
     env: &Env,
     restored: &FetchedDocument,
     irreplaceable: &[FetchedDocument],
@@ -73,7 +73,7 @@ pub fn ensure_lost(
 ///
 /// # Errors
 /// If a node has such keys.
-pub fn ensure_no_newer_keys(
+pub(crate) fn ensure_no_newer_keys(
     env: &Env,
     mesh: &Document,
     (tenants, restored): (&BTreeMap<TenantId, String>, &[Document]),

@@ -12,7 +12,7 @@ use crate::report::restore_test::AfterRestore;
 use crate::text::names::key_path;
 
 /// See the [module](self).
-pub struct Prospect {
+pub(crate) struct Prospect {
     /// The document after the restore.
     pub document: Document,
     rules: RestoreRules,
@@ -50,7 +50,7 @@ impl Prospect {
     }
 
     /// Records that the backup has a ciphertext.
-    pub fn note_ciphertext(&mut self, hash: &BlobHash) {
+    pub(crate) fn note_ciphertext(&mut self, hash: &BlobHash) {
         self.saved_keys.values_mut().for_each(|missing| missing.retain(|other| other != hash));
     }
 

@@ -187,7 +187,7 @@ impl DocumentReader {
     }
 
     /// Passes each of the `missing` ciphertexts that the node has to `take`, and removes it from them.
-    pub fn find_ciphertexts(
+    pub(crate) fn find_ciphertexts(
         &mut self,
         missing: &mut BTreeSet<BlobHash>,
         mut take: impl FnMut(Vec<u8>) -> Result<(), AdminError>,

@@ -17,7 +17,7 @@ const MAX_BYTES: u64 = 8 << 30;
 
 /// The objects of all sources.
 #[derive(Debug, Default)]
-pub struct Union {
+pub(crate) struct Union {
     /// The distinct envelopes. Parts refer to them by their index.
     pub(super) statements: Vec<Vec<u8>>,
     indexes: HashMap<BlobHash, usize>,

@@ -137,7 +137,7 @@ fn parse(path: &Path, der: &[u8]) -> Result<Option<ClientCertificate>, der::Erro
 }
 
 /// A new key with its certificate.
-pub struct NewCertificate {
+pub(crate) struct NewCertificate {
     pub certificate: ClientCertificate,
     pub certificate_path: PathBuf,
     pub key_path: PathBuf,
@@ -188,7 +188,7 @@ fn generate(name: &str, now: WallTime) -> Result<(SecretBytes, rcgen::Certificat
 }
 
 /// Returns an error if a file exists that the command would have to replace.
-pub fn ensure_new(path: &Path) -> Result<(), AdminError> {
+pub(crate) fn ensure_new(path: &Path) -> Result<(), AdminError> {
     match path.exists() {
         true => Err(AdminError::usage(format!("{} exists already", path.display()))
             .hint("choose another path, or move it away")),

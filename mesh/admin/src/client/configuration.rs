@@ -20,7 +20,7 @@ pub fn new_secret(platform: &(dyn Platform + 'static)) -> SecretBytes {
 }
 
 /// Generates the id and the secret of an access key for AWS.
-pub fn new_access_key(platform: &(dyn Platform + 'static)) -> (String, SecretBytes) {
+pub(crate) fn new_access_key(platform: &(dyn Platform + 'static)) -> (String, SecretBytes) {
     let digits = BASE32_NOPAD.encode(&platform.random_bytes::<12>());
     (format!("KM{}", &digits[..ID_CHARACTERS - 2]), generate(platform, &BASE64_NOPAD))
 }
@@ -49,7 +49,7 @@ pub struct ClientSettings<'s> {
 
 /// A client's configuration.
 #[derive(Debug)]
-pub enum Configuration {
+pub(crate) enum Configuration {
     Public(String),
     /// It contains a secret.
     Secret(SecretBytes),
@@ -67,7 +67,7 @@ impl Configuration {
 impl ClientSettings<'_> {
     /// Returns the configuration. Without a new secret, that of Vault, Tang and AWS is absent, because it would lack the
     /// present one.
-    pub fn configuration_at(&self, host: &str) -> Option<Configuration> {
+    pub(crate) fn configuration_at(&self, host: &str) -> Option<Configuration> {
         let name = self.name;
         match self.protocol {
             ClientProtocol::KmsV2 => Some(Configuration::Public(kubernetes(name))),

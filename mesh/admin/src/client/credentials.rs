@@ -34,7 +34,7 @@ impl Issued {
     }
 
     /// Creates a key with its certificate, for files in `folder`.
-    pub fn create_certificate(
+    pub(crate) fn create_certificate(
         &mut self,
         folder: &Path,
         client: &str,
@@ -47,7 +47,7 @@ impl Issued {
     }
 
     /// Generates the secret of a client.
-    pub fn create_secret(&mut self, platform: &(dyn Platform + 'static), protocol: ClientProtocol) {
+    pub(crate) fn create_secret(&mut self, platform: &(dyn Platform + 'static), protocol: ClientProtocol) {
         if protocol == ClientProtocol::Xks {
             let (id, secret) = new_access_key(platform);
             (self.access_key, self.secret) = (Some((id, None)), Some(secret));
@@ -57,13 +57,13 @@ impl Issued {
     }
 
     /// Returns the name and the content of the key to create for the secret of an access key. Gateways need it as text.
-    pub fn access_key_to_store(&self) -> Option<(String, SecretBytes)> {
+    pub(crate) fn access_key_to_store(&self) -> Option<(String, SecretBytes)> {
         let ((id, _), secret) = (self.access_key.as_ref()?, self.secret.as_ref()?.expose_secret());
         Some((format!("access-key.{}", id.to_lowercase()), SecretBytes::copy_of(secret)))
     }
 
     /// Records the key that contains the secret of the access key.
-    pub fn store_access_key(&mut self, key: KeyId) {
+    pub(crate) fn store_access_key(&mut self, key: KeyId) {
         if let Some((_, stored)) = &mut self.access_key {
             *stored = Some(key);
         }
@@ -142,7 +142,7 @@ pub fn merged(known: &[Credential], new: Vec<Credential>, drop_old: bool, now: W
 }
 
 /// Returns the keys that contain the secrets of access keys.
-pub fn access_keys(credentials: &[Credential]) -> Vec<KeyId> {
+pub(crate) fn access_keys(credentials: &[Credential]) -> Vec<KeyId> {
     let secret = |credential: &Credential| match credential {
         Credential::AccessKey { secret, .. } => Some(*secret),
         Credential::Certificate { .. } | Credential::Secret(_) | Credential::Token(_) | Credential::Login(_) => None,
@@ -151,14 +151,14 @@ pub fn access_keys(credentials: &[Credential]) -> Vec<KeyId> {
 }
 
 /// Removes the keys of access keys that the client had and will not have any more.
-pub fn forget_access_keys(old: &[Credential], client: &mut NewClient) {
+pub(crate) fn forget_access_keys(old: &[Credential], client: &mut NewClient) {
     let (old, present) = (access_keys(old), access_keys(&client.credentials));
     client.keys.retain(|key| !old.contains(key) || present.contains(key));
 }
 
 /// Files that this command wrote for a client. Dropping it removes them.
 #[derive(Debug, Default)]
-pub struct WrittenFiles(Vec<PathBuf>);
+pub(crate) struct WrittenFiles(Vec<PathBuf>);
 
 impl WrittenFiles {
     /// Writes a new file that only its owner can read.
@@ -169,7 +169,7 @@ impl WrittenFiles {
     }
 
     /// Writes a certificate and its key.
-    pub fn write_certificate(&mut self, new: &NewCertificate) -> Result<(), AdminError> {
+    pub(crate) fn write_certificate(&mut self, new: &NewCertificate) -> Result<(), AdminError> {
         new.write()?;
         self.0.extend([new.certificate_path.clone(), new.key_path.clone()]);
         Ok(())

@@ -116,7 +116,7 @@ pub fn assignments(tenant: &PartialState, client: &NewClient) -> Vec<Body> {
 
 /// Applies [`revoked_rights::check`] to the [`assignments`] for gateways that lost their role although a client still needs it.
 /// A role that ended with its last client was not taken from the gateway.
-pub fn check_revoked_roles(
+pub(crate) fn check_revoked_roles(
     env: &Env,
     tenant: &PartialState,
     signer: &PrincipalId,
@@ -131,7 +131,7 @@ pub fn check_revoked_roles(
 }
 
 /// Adds a remedy to the error if the signer may not make one of these assignments. `path` is that of the keyring.
-pub fn with_remedy(error: AdminError, assignment: &Body, path: &str) -> AdminError {
+pub(crate) fn with_remedy(error: AdminError, assignment: &Body, path: &str) -> AdminError {
     let Body::AssignRoles(NewRoles { principal, name, .. }) = assignment else { return error };
     let Some((namespace, _)) = path.rsplit_once('/').filter(|_| error.kind == ErrorKind::NotEntitled) else {
         return error;

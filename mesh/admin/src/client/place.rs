@@ -78,7 +78,7 @@ impl Place {
     }
 
     /// Returns an error if the keyring's root cannot derive the keys that a protocol needs.
-    pub fn check_root(&self, tenant: &PartialState, protocol: ClientProtocol) -> Result<(), AdminError> {
+    pub(crate) fn check_root(&self, tenant: &PartialState, protocol: ClientProtocol) -> Result<(), AdminError> {
         let Some(root) = tenant.roots().get(&self.root) else { return Ok(()) };
         unsuitable(root, protocol).map_or(Ok(()), |why| {
             Err(AdminError::usage(format!("{} is guarded by {}, {why}", self.path, self.root))
@@ -111,7 +111,7 @@ impl Place {
     ///
     /// Everyone who may create keys there could have created another key with this name. So the clients' present
     /// registrations decide, as far as they can name a key (`is_named`).
-    pub fn index_key(&self, part: &mut PartialTenant) -> Result<Option<KeyId>, AdminError> {
+    pub(crate) fn index_key(&self, part: &mut PartialTenant) -> Result<Option<KeyId>, AdminError> {
         if self.new.is_some() {
             return self.find_key(part, INDEX_KEY);
         }
@@ -130,7 +130,7 @@ impl Place {
     }
 
     /// Finds the key that the user names: by its name in this keyring, by path or by id.
-    pub fn named_key(&self, part: &mut PartialTenant, text: &str) -> Result<KeyId, AdminError> {
+    pub(crate) fn named_key(&self, part: &mut PartialTenant, text: &str) -> Result<KeyId, AdminError> {
         if self.new.is_some() {
             return Err(AdminError::usage(format!(
                 "keyring {} does not exist yet, so it has no key {text}",

@@ -17,11 +17,11 @@ pub fn defaults(protocol: ClientProtocol) -> (Vec<ClientOperation>, u32) {
 }
 
 /// Returns true if clients of a protocol use one key, which they do not create themselves.
-pub fn has_own_key(protocol: ClientProtocol) -> bool {
+pub(crate) fn has_own_key(protocol: ClientProtocol) -> bool {
     matches!(protocol, ClientProtocol::KmsV2 | ClientProtocol::Tang | ClientProtocol::Xks)
 }
 
 /// Returns true if clients of a protocol prove their identity with a secret.
-pub fn needs_secret(protocol: ClientProtocol) -> bool {
+pub(crate) fn needs_secret(protocol: ClientProtocol) -> bool {
     matches!(protocol, ClientProtocol::Vault | ClientProtocol::Tang | ClientProtocol::Xks)
 }

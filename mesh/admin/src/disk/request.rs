@@ -385,7 +385,7 @@ impl Known<'_> {
 
 impl DiskRequest {
     /// Returns true if one decision can cover it with others: it has a valid proof, a silent owner and no rival.
-    pub fn is_clear(&self) -> bool {
+    pub(crate) fn is_clear(&self) -> bool {
         matches!(self.wants, Want::Key | Want::NewAgent) && self.doubts.is_empty()
     }
 

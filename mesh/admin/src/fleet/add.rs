@@ -34,7 +34,7 @@ pub fn add(env: &Env, name: &str, options: &FleetOptions, out: Option<&Path>) ->
 }
 
 /// Like [`add`], and also writes user data for a template, next to the join file.
-pub fn add_with(
+pub(crate) fn add_with(
     env: &Env,
     name: &str,
     options: &FleetOptions,

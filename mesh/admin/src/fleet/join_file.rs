@@ -94,13 +94,8 @@ struct WrittenUserData {
     advice: Vec<String>,
 }
 
-/// Writes the join file of a fleet to `out`, by default `NAME.join`.
-pub fn write(env: &Env, name: &str, out: Option<&Path>) -> Result<WrittenFile, AdminError> {
-    write_with(env, name, out, None)
-}
-
-/// Writes the join file, and next to it the user data for a template. Without one, existing user data gets the new join file.
-pub fn write_with(
+/// Writes the join file to `out`, by default `NAME.join`, and next to it the user data for a template. Without one, existing user data gets the new join file.
+pub fn write(
     env: &Env,
     name: &str,
     out: Option<&Path>,

@@ -62,7 +62,7 @@ pub fn agree(builder: &mut DocumentBuilder, number: u32, proposal: BlockMessage)
     }
 }
 
-pub struct TestFleet {
+pub(crate) struct TestFleet {
     pub builder: DocumentBuilder,
     pub web: NewFleet,
     blocks: u32,
@@ -93,7 +93,7 @@ impl TestFleet {
     }
 
     /// Makes a block on this day.
-    pub fn continue_on(&mut self, today: u64) {
+    pub(crate) fn continue_on(&mut self, today: u64) {
         self.builder.wait(Millis(day(today - self.today).0));
         (self.today, self.blocks) = (today, self.blocks + 1);
         agree(&mut self.builder, self.blocks, BlockMessage::Propose { ballot: 0, block: None, prepared: None });

@@ -50,14 +50,12 @@ if [ $action = restart ]; then sync; systemctl daemon-reload; fi
 systemctl $action --no-block keymesh-setup.service
 "#;
 
-/// Tests whether the machine has an agent with an option.
-const KNOWS: &str = "knows() { keymesh-agent join --help 2> /dev/null | grep -q -e \"$1\"; }\n";
-
 /// The start of the service's script. `need` takes a test, and the package that makes it succeed for apt and for dnf.
 const SETUP: &str = r#"set -eu
 cd /etc/keymesh
 export DEBIAN_FRONTEND=noninteractive
 has() { command -v "$1" > /dev/null; }
+has_agent() { keymesh-agent join --help 2> /dev/null | grep -q -e --grow; }
 debs= rpms=
 need() { $1 || { debs="$debs $2"; rpms="$rpms $3"; }; }
 need 'has cryptsetup' cryptsetup-bin cryptsetup
@@ -81,12 +79,10 @@ const INSTALL: &str = r#"if [ -n "$debs" ] || [ -e installing ]; then
 fi
 "#;
 
-/// Follows [`SETUP`] if the root is to be encrypted. dracut needs no further package. An agent of 0.4.0 loses the link
-/// of a partition that it has grown, and its next attempt needs that link.
+/// Follows [`SETUP`] if the root is to be encrypted. dracut needs no further package.
 const SETUP_OF_ROOT: &str = r#"need 'has sfdisk' fdisk util-linux
 tools=/usr/share/initramfs-tools
 [ ! -e $tools/hook-functions ] || need "test -e $tools/scripts/local-top/cryptroot" cryptsetup-initramfs ''
-knows --grow || udevadm trigger -s block || true
 "#;
 
 /// The file that exists once the root is encrypted. The services need it.
@@ -153,33 +149,19 @@ impl Template {
         )
     }
 
-    /// Returns the commands that keep the root from growing, and the services from starting, until the root is encrypted. An
-    /// image's agent of 0.4.0 would not grow it afterwards, so it gets a grown root.
+    /// Returns the commands that keep the root from growing, and the services from starting, until the root is encrypted.
     fn hold_for_root(&self) -> String {
-        let growth = format!(
-            "if [ ! -e {ROOT_IS_ENCRYPTED} -a ! -e {NO_GROWTH} ] && {{ ! knows {} || knows --grow; }}; then\n\
-             echo {GROWTH_WAITS} | put {NO_GROWTH}\nfi\n",
-            self.needed_option()
-        );
+        let growth = format!("[ -e {ROOT_IS_ENCRYPTED} -o -e {NO_GROWTH} ] || echo {GROWTH_WAITS} | put {NO_GROWTH}\n");
         let held = format!(
             "# keymesh: the service waits for the root's encryption.\n[Unit]\nConditionPathExists={ROOT_IS_ENCRYPTED}\n"
         );
-        format!("{KNOWS}{growth}{}", self.put_drop_ins(WAITS_FOR_ROOT, &held).unwrap_or_default())
+        format!("{growth}{}", self.put_drop_ins(WAITS_FOR_ROOT, &held).unwrap_or_default())
     }
 
     /// Returns the commands that give each of these units a drop-in.
     fn put_drop_ins(&self, name: &str, text: &str) -> Option<String> {
         let each = put(&format!("{UNITS}/$unit.d/{name}"), text);
         (!self.services.is_empty()).then(|| format!("for unit in $units; do\n{each}done\n"))
-    }
-
-    /// Returns the newest option that the machines' agent has to know.
-    fn needed_option(&self) -> &'static str {
-        match self {
-            Self { copies_files: true, .. } => COPY_FILES,
-            Self { encrypts_root: true, .. } => "--encrypt-root",
-            _ => "--mount",
-        }
     }
 
     /// Returns the script of the service `keymesh-setup`. systemd repeats it until it succeeds.
@@ -194,9 +176,7 @@ impl Template {
             return Err(AdminError::usage(what).hint("leave out --encrypt-root, or the agent's option --evidence"));
         }
         let (maker, its_package) = self.file_system.maker();
-        let option = self.needed_option();
         let mut text = format!("{SETUP}need 'has {maker}' {its_package} {its_package}\n");
-        text += &format!("{KNOWS}has_agent() {{ knows {option}; }}\n");
         text.extend(self.encrypts_root.then_some(SETUP_OF_ROOT));
         if matches!(fleet.cloud, FleetCloud::Aws(_))
             || self.package.as_ref().is_some_and(|(url, _)| url.starts_with("https"))
@@ -206,18 +186,14 @@ impl Template {
         text.extend(self.package.is_some().then_some("has_agent || need 'has curl' curl curl\n"));
         text += INSTALL;
         text.extend(self.package.iter().map(|(url, checksum)| install_agent(url, checksum)));
-        text += &format!(
-            "has_agent || {{ echo 'this machine has no keymesh-agent that knows {option}; put one into the image, or name \
-             one with --package-url' >&2; exit 1; }}\n"
-        );
+        text += "has_agent || { echo 'this machine has no keymesh-agent of 0.5.0 or later; put one into the image, or name \
+                 one with --package-url' >&2; exit 1; }\n";
         text.extend(self.encrypts_root.then(|| self.encrypt_root(fleet)));
-        // An image's agent of 0.4.0 would refuse this option.
-        text += "grow=; ! knows --grow || grow=--grow\n";
         // A fault of one disk must not keep the others from being declared.
         text += "status=0\n";
         for (disk, mount) in self.names(fleet)? {
             let mut line =
-                vec![format!("keymesh-agent join {}.join --no-block $grow --disk {disk} --mount {mount}", fleet.name)];
+                vec![format!("keymesh-agent join {}.join --no-block --grow --disk {disk} --mount {mount}", fleet.name)];
             line.extend(self.services.iter().map(|service| format!("--service {service}")));
             line.push(format!("--file-system {}", self.file_system));
             line.extend(self.new_disk.then(|| NEW_DISK.to_owned()));

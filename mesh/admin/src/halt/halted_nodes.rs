@@ -43,7 +43,7 @@ impl Halted {
 
 /// The nodes that have a halt, and those that lack it.
 #[derive(Debug, Default)]
-pub struct HaltedNodes {
+pub(crate) struct HaltedNodes {
     pub reached: BTreeSet<NodeId>,
     /// The other nodes, and why.
     pub missing: BTreeMap<NodeId, String>,
@@ -95,7 +95,7 @@ impl HaltedNodes {
     }
 
     /// Adds custodians that do not answer this command, but have told other nodes that they stored the halt.
-    pub fn add_witnesses(&mut self, witnesses: &BTreeSet<NodeId>) {
+    pub(crate) fn add_witnesses(&mut self, witnesses: &BTreeSet<NodeId>) {
         for node in witnesses.difference(&self.lacking) {
             if self.missing.remove(node).is_some() {
                 self.reached.insert(*node);
@@ -104,7 +104,7 @@ impl HaltedNodes {
     }
 
     /// Returns a line for the report if some nodes say that the halt has no end, but too few to rely on it.
-    pub fn unconfirmed_term(&self, names: &Names) -> Option<String> {
+    pub(crate) fn unconfirmed_term(&self, names: &Names) -> Option<String> {
         let nodes = list_words(&names.sorted(&self.without_end));
         (!self.is_lasting && !self.without_end.is_empty()).then(|| {
             format!("  NOTE: according to {nodes}, it already stays until it is lifted, but too few nodes confirm that")
@@ -112,7 +112,7 @@ impl HaltedNodes {
     }
 
     /// Returns the names of the nodes that lack the halt, and why.
-    pub fn missing_by_name(&self, names: &Names) -> BTreeMap<String, String> {
+    pub(crate) fn missing_by_name(&self, names: &Names) -> BTreeMap<String, String> {
         self.missing.iter().map(|(node, why)| (names.name(node), why.clone())).collect()
     }
 }

@@ -56,7 +56,7 @@ pub fn by(env: &Env, person: &str, keyring: Option<&str>) -> Result<Plan, AdminE
 }
 
 /// Returns the number of keys without a name that a person created without the right to do so.
-pub fn unnamed(document: &Document, tenant: &TenantState, author: &PrincipalId) -> usize {
+pub(crate) fn unnamed(document: &Document, tenant: &TenantState, author: &PrincipalId) -> usize {
     LateWork::by(document, tenant, author, None).keys.len()
 }
 

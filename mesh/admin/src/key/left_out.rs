@@ -14,7 +14,7 @@ use crate::text::names::key_path;
 
 /// A key that is due, and that was not rotated.
 #[derive(Debug, Serialize)]
-pub struct ListedKey {
+pub(crate) struct ListedKey {
     pub key: KeyId,
     pub path: String,
 }
@@ -27,7 +27,7 @@ impl ListedKey {
 
 /// The keys that are left out, by reason.
 #[derive(Debug, Default, Serialize)]
-pub struct LeftOut {
+pub(crate) struct LeftOut {
     /// Keys whose material was imported.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub imported: Vec<ListedKey>,

@@ -13,15 +13,15 @@ use crate::session::partial_tenant::PartialTenant;
 use crate::text::names::key_path;
 
 /// The ways in which clients replace their values.
-pub const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
+pub(crate) const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
                             `keymesh client add --new-secret` for an access key";
 
 /// The way to move the machines of a Tang client to another root.
-pub const REBIND: &str = "register another client with `keymesh client add`, bind the disks to it, and then run `keymesh \
+pub(crate) const REBIND: &str = "register another client with `keymesh client add`, bind the disks to it, and then run `keymesh \
                           client revoke` for this one";
 
 /// Returns an error if only a client may replace the value of this key, or if a new version would lock out its machines.
-pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
+pub(crate) fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
     part.load_owner(id)?;
     let path = key_path(part.tenant(), id);
     if part.tenant().rotation_ends_bindings(id) {
@@ -38,7 +38,7 @@ pub fn check_rotation(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminE
 }
 
 /// Returns an error if clients would not find their data after this key is renamed.
-pub fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
+pub(crate) fn check_renaming(part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
     if let Some(keyring) = part.tenant().loaded_keys().get(id).map(|key| key.keyring) {
         part.load_named(keyring, INDEX_KEY)?;
     }

@@ -469,7 +469,7 @@ fn waiting(tenant: &TenantState, left: &Selection, sealer: &Sealer) -> Vec<Waiti
 
 impl RotationReport {
     /// Returns true if at least one key has a new version.
-    pub fn has_rotated(&self) -> bool {
+    pub(crate) fn has_rotated(&self) -> bool {
         !self.rotated.is_empty()
     }
 

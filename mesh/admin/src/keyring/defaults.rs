@@ -24,7 +24,7 @@ const KEYRING: &str = "default/keys";
 
 /// The keyring of a new key.
 #[derive(Debug)]
-pub enum KeyringOfKey {
+pub(crate) enum KeyringOfKey {
     /// A keyring that should exist, as the user named it.
     Named(String),
     /// The tenant's first keyring for such keys, which the change set creates.
@@ -32,7 +32,7 @@ pub enum KeyringOfKey {
 }
 
 /// Returns the keyring and the name for the path of a new key. If the tenant has no keyring, adds its first one to `changes`.
-pub fn keyring_of_key(
+pub(crate) fn keyring_of_key(
     env: &Env,
     changes: &mut ChangeSet<PartialTenant>,
     path: &str,
@@ -72,7 +72,7 @@ fn lacks_all_but_fleets(env: &Env, tenant: &PartialState) -> Result<bool, AdminE
 }
 
 /// Adds a quorum keyring to `changes`, and its namespace if a command [creates that](is_created).
-pub fn add_quorum_keyring(
+pub(crate) fn add_quorum_keyring(
     env: &Env,
     changes: &mut ChangeSet<PartialTenant>,
     path: &str,
@@ -85,7 +85,7 @@ pub fn add_quorum_keyring(
 }
 
 /// Describes a keyring that a command created for a key.
-pub fn first_keyring_note(path: &str) -> String {
+pub(crate) fn first_keyring_note(path: &str) -> String {
     format!(
         "Created the keyring {path} of class quorum: no node can read its keys, and each release needs the custodians.\n\
          For faster keys that nodes can read, see `keymesh keyring create --help`."
@@ -98,14 +98,14 @@ pub fn keyring_path(text: &str) -> String {
 }
 
 /// Returns true if a command creates this namespace for a new keyring: the default one, or the tenant's first.
-pub fn is_created(part: &PartialTenant, namespace: &str) -> bool {
+pub(crate) fn is_created(part: &PartialTenant, namespace: &str) -> bool {
     let tenant = part.tenant();
     let is_missing = tenant.find_namespace(namespace) == Lookup::None && !is_id(namespace, NamespaceId::PREFIX);
     part.shows_everything() && is_missing && (namespace == NAMESPACE || tenant.namespaces().is_empty())
 }
 
 /// Adds a namespace and all that contain it to `changes`. None of them may exist.
-pub fn add_namespaces(
+pub(crate) fn add_namespaces(
     env: &Env,
     changes: &mut ChangeSet<PartialTenant>,
     path: &str,

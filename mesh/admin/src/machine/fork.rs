@@ -86,7 +86,7 @@ fn rejected(revocation: ChangeOutcome, alarms: &AlarmReport) -> ChangeOutcome {
 }
 
 /// Compares the requests of two machines in a table.
-pub fn side_by_side(DetectedFork { known, shown, .. }: &DetectedFork) -> String {
+pub(crate) fn side_by_side(DetectedFork { known, shown, .. }: &DetectedFork) -> String {
     let mut table = Table::new(["", "FIRST SEEN", "THEN SEEN"]);
     let mut row =
         |what: &str, of: &dyn Fn(&ReceiptSummary) -> String| table.row([what.to_owned(), of(known), of(shown)]);

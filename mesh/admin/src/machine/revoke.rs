@@ -560,7 +560,7 @@ pub(crate) mod tests {
     }
 
     /// Returns the outcome of revoking an agent.
-    pub fn revoked_agent() -> ChangeOutcome {
+    pub(crate) fn revoked_agent() -> ChangeOutcome {
         revoked(&Subject::Agent(PrincipalId::from_bytes([11; 32])), true, Vec::new()).outcome()
     }
 

@@ -83,7 +83,7 @@ pub fn read_invite(path: &Path, mesh: MeshId) -> Result<Invited, AdminError> {
 
 /// Waits briefly for doors that refuse connections, because operators often admit nodes right after starting them. A
 /// node that stays down learns of its admission later, from the others.
-pub fn wait_for_start(env: &Env, doors: &[Door]) {
+pub(crate) fn wait_for_start(env: &Env, doors: &[Door]) {
     let until = env.platform.instant() + START_TIMEOUT;
     let refuses = |door: &Door| {
         let connected = env.platform.connect(door.address, until);
@@ -95,7 +95,7 @@ pub fn wait_for_start(env: &Env, doors: &[Door]) {
 }
 
 /// Refuses invites of two nodes with the same name or address.
-pub fn ensure_distinct(cards: &[NodeCard]) -> Result<(), AdminError> {
+pub(crate) fn ensure_distinct(cards: &[NodeCard]) -> Result<(), AdminError> {
     for (place, card) in cards.iter().enumerate() {
         for other in cards[..place].iter().filter(|other| other.node != card.node) {
             if other.name == card.name {

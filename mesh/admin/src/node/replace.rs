@@ -378,7 +378,7 @@ impl Run {
                 why: format!("ciphertexts are missing on {lacking}; if that lasts, see `keymesh status`"),
             }
         } else if removed.iter().any(|node| !node.may_be_erased) {
-            StepState::Blocked { why: "nodes of earlier versions do not report this; upgrade them".to_owned() }
+            StepState::Nodes { why: "not all nodes have reported; all nodes have to run".to_owned() }
         } else {
             StepState::Done
         };

@@ -130,7 +130,7 @@ impl SignedStatement {
 
 /// A right that a person gave to another one, who still has it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct GivenRight {
+pub(crate) struct GivenRight {
     pub statement: StatementId,
     pub to: PrincipalId,
     pub name: String,
@@ -164,7 +164,7 @@ fn is_about(body: &Body, who: &PrincipalId) -> bool {
 }
 
 /// Returns the rights that a person gave to others, and that they still have.
-pub fn given_rights(document: &Document, who: &PrincipalId, names: &Names) -> Vec<GivenRight> {
+pub(crate) fn given_rights(document: &Document, who: &PrincipalId, names: &Names) -> Vec<GivenRight> {
     let (graph, authority) = (document.graph(), Authority::made(document.graph(), document.judgement()));
     let still_has = |statement: &CheckedStatement, body: &Body, to: &PrincipalId| match document.tenant() {
         Some(tenant) => tenant.follows_from(statement.id(), body) == Some(true),

@@ -21,7 +21,7 @@ use crate::text::time::moment;
 
 /// A machine that enrolled with a person's launch ticket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct LaunchedMachine {
+pub(crate) struct LaunchedMachine {
     pub instance: String,
     pub agent: PrincipalId,
     /// The name under which the person launched it.
@@ -53,14 +53,14 @@ pub fn launched(document: &Document, tenant: &TenantState, who: &PrincipalId) ->
 }
 
 /// Returns true if a machine that custodians voted for still gets its keys.
-pub fn has_access(tenant: &TenantState, vote: &EnrolmentVote) -> bool {
+pub(crate) fn has_access(tenant: &TenantState, vote: &EnrolmentVote) -> bool {
     let enrolment = tenant.enrolments.get(&vote.facts.instance);
     let is_held = enrolment.is_some_and(|enrolment| enrolment.is_held_by(&vote.agent));
     is_held && tenant.denial_of(&vote.agent, &vote.facts.instance).is_none()
 }
 
 /// Returns the machines whose instance gets no keys any more.
-pub fn without_access(machines: &[LaunchedMachine]) -> Vec<LaunchedMachine> {
+pub(crate) fn without_access(machines: &[LaunchedMachine]) -> Vec<LaunchedMachine> {
     let active = machines.iter().filter(|machine| machine.has_access);
     let active: BTreeSet<&String> = active.map(|machine| &machine.instance).collect();
     machines.iter().filter(|machine| !active.contains(&machine.instance)).cloned().collect()
@@ -68,7 +68,7 @@ pub fn without_access(machines: &[LaunchedMachine]) -> Vec<LaunchedMachine> {
 
 /// A key that one of these machines received, or a part of one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReceivedKey {
+pub(crate) struct ReceivedKey {
     pub key: KeyId,
     pub instance: String,
     pub time: WallTime,
@@ -110,7 +110,7 @@ pub fn received(
 /// Why a person could have known a version of a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case", tag = "why")]
-pub enum Knowledge {
+pub(crate) enum Knowledge {
     /// The person created the version.
     Created,
     /// The person opened the generation that it is sealed to.
@@ -150,13 +150,13 @@ pub struct KnownKey {
 
 impl KnownKey {
     /// Describes why the person could have known it.
-    pub fn reasons(&self) -> String {
+    pub(crate) fn reasons(&self) -> String {
         self.because.iter().map(Knowledge::describe).collect::<Vec<_>>().join("; ")
     }
 
     /// Returns true if a new version would protect new data from the person. `has_rights` is true as long as the person is
     /// an admin, even a suspended one: then, the generations that the person opened are still in use.
-    pub fn needs_rotation(&self, has_rights: bool) -> bool {
+    pub(crate) fn needs_rotation(&self, has_rights: bool) -> bool {
         let ends = |knowledge: &Knowledge| match knowledge {
             Knowledge::Created => true,
             Knowledge::OpenedGeneration { .. } => !has_rights,
@@ -168,7 +168,7 @@ impl KnownKey {
 }
 
 /// Returns the keys that a person could have known, as far as `covers` includes the time. Leaves out destroyed ones.
-pub fn known_keys(
+pub(crate) fn known_keys(
     tenant: &TenantState,
     who: &PrincipalId,
     machines: &[LaunchedMachine],

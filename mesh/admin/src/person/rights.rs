@@ -146,7 +146,7 @@ impl Right {
 }
 
 /// Returns the rights of a key in a document.
-pub fn in_document(document: &Document, who: &PrincipalId) -> Vec<Right> {
+pub(crate) fn in_document(document: &Document, who: &PrincipalId) -> Vec<Right> {
     rights_in(document).into_iter().filter(|right| right.principal == *who).collect()
 }
 

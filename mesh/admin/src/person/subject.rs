@@ -76,7 +76,7 @@ impl Subject {
 
     /// Returns the roots of a tenant for which a recovery holder has one of the person's names. Holders have keys of their
     /// own, so the name is the only link.
-    pub fn recovery_keys(&self, tenant: &TenantState) -> BTreeSet<RootId> {
+    pub(crate) fn recovery_keys(&self, tenant: &TenantState) -> BTreeSet<RootId> {
         let sets = tenant.recovery_sets.values().map(|set| &set.holders);
         let named = sets.filter(|set| set.holders.iter().any(|holder| self.names.contains(&holder.name)));
         named.map(|set| set.root).collect()

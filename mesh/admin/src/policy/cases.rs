@@ -69,7 +69,7 @@ const REFUSE: &[&str] = &[
 
 /// The content of a test file.
 #[derive(Debug)]
-pub struct Cases {
+pub(crate) struct Cases {
     /// The file, for errors that are detected later.
     pub sheet: RecordFile,
     pub cases: Vec<Case>,

@@ -43,7 +43,7 @@ impl DraftSource {
     }
 
     /// Reads the draft for this scope.
-    pub fn read_for(&self, scope: Scope) -> Result<Option<DraftFile>, AdminError> {
+    pub(crate) fn read_for(&self, scope: Scope) -> Result<Option<DraftFile>, AdminError> {
         let Some(path) = &self.policy else { return Ok(None) };
         let (text, policy) = read(path)?;
         Ok(Some(DraftFile { path: path.clone(), draft: Draft { scope, text, policy } }))
@@ -116,7 +116,7 @@ pub fn parsed(path: &Path, text: String) -> Result<(String, Policy), AdminError>
 
 /// A tenant with the policies to evaluate.
 #[derive(Debug)]
-pub struct EvaluationContext {
+pub(crate) struct EvaluationContext {
     /// The tenant, as used for the decision on a release.
     pub view: Arc<TenantView>,
     /// The authors of policies, and the paths of keys that the view lacks.
@@ -148,7 +148,7 @@ impl EvaluationContext {
     }
 
     /// Creates the context from a tenant's state alone, without the history of its policies.
-    pub fn of_state(state: &Arc<DocumentState>, now: WallTime) -> Self {
+    pub(crate) fn of_state(state: &Arc<DocumentState>, now: WallTime) -> Self {
         let Some(view) = TenantView::build(state, None, Ciphertexts::default(), &mut BTreeMap::new()) else {
             unreachable!("fetched as a tenant's document and checked to be one")
         };
@@ -156,7 +156,7 @@ impl EvaluationContext {
     }
 
     /// Creates the context of a tenant that may have been read in part.
-    pub fn of_view(view: Arc<TenantView>, policies: PolicyExcerpt, now: WallTime) -> Self {
+    pub(crate) fn of_view(view: Arc<TenantView>, policies: PolicyExcerpt, now: WallTime) -> Self {
         Self {
             explainer: explainer(&view),
             view,

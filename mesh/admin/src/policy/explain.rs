@@ -119,7 +119,7 @@ pub fn access(
 }
 
 /// Like [`access`], for a machine that was found in a tenant.
-pub fn access_of(
+pub(crate) fn access_of(
     env: &Env,
     part: &mut PartialTenant,
     machine: &MachineExcerpt,
@@ -729,7 +729,7 @@ fn by_key_state(state: KeyState, path: &str, once_final: &str) -> (&'static str,
 
 impl AccessExplanation {
     /// Returns the key if the policies refuse it.
-    pub fn refused_by_policy(&self) -> Option<KeyId> {
+    pub(crate) fn refused_by_policy(&self) -> Option<KeyId> {
         (self.because == "policy").then_some(self.key)
     }
 

@@ -21,7 +21,7 @@ pub(crate) const AFTER_THE_BLOCK: &str = "see `keymesh status`, and repeat this 
 ///
 /// # Errors
 /// If the policy is full, is in another conflict, or would replace a proposal; [`excerpts::insufficient`].
-pub fn with_permits(part: &mut PartialTenant, scope: Scope, lines: &[String]) -> Result<NewPolicy, AdminError> {
+pub(crate) fn with_permits(part: &mut PartialTenant, scope: Scope, lines: &[String]) -> Result<NewPolicy, AdminError> {
     // Teams see no proposals.
     let undecided = part.shows_everything().then(|| part.undecided()?.with_steps()).transpose()?;
     if undecided.is_some() {

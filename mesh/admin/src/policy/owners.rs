@@ -27,7 +27,7 @@ const FUTURE_KEY: KeyId = KeyId::from_bytes([0; 32]);
 
 /// The change that a keyring needs so that machines get the keys that they own.
 #[derive(Debug, Default)]
-pub struct OwnersPermit {
+pub(crate) struct OwnersPermit {
     /// The policy to propose, unless one in force has a permit for owners.
     pub policy: Option<NewPolicy>,
     /// Lines for the user: about wider permits, and about conditions that apply.
@@ -41,7 +41,7 @@ pub struct OwnersPermit {
 /// # Errors
 /// Below level 5; if a person wrote a policy for the keyring without such a permit, unless one `is_wanted`; and as
 /// [`extend::with_permits`].
-pub fn ensure_permit(
+pub(crate) fn ensure_permit(
     env: &Env,
     part: &mut PartialTenant,
     keyring: KeyringId,
@@ -85,7 +85,7 @@ pub fn ensure_permit(
 }
 
 /// Returns true if the permit for owners is in force in a place.
-pub fn has_permit(tenant: &TenantState, place: &Scope) -> bool {
+pub(crate) fn has_permit(tenant: &TenantState, place: &Scope) -> bool {
     let mut around = tenant.policies.iter().filter(|(scope, _)| tenant.covers(scope, place));
     around.any(|(_, heads)| heads.iter().all(|head| permits::has_line(&head.text, FOR_OWNERS)))
 }

@@ -120,14 +120,14 @@ impl Preview {
     }
 
     /// Returns the preview for a user whose roles show one namespace and no instances.
-    pub fn without_instances(mut self, tenant: &PartialState) -> Self {
+    pub(crate) fn without_instances(mut self, tenant: &PartialState) -> Self {
         // Launchers and images are visible only with the whole tenant.
         self.findings.retain(|report| !matches!(report.finding, Finding::Unknown { .. }));
         Self { complete: false, readers: Some(readers(tenant)), ..self }
     }
 
     /// Returns the reasons to ask for confirmation, as verb phrases that follow the words `This policy`.
-    pub fn doubts(&self) -> Vec<String> {
+    pub(crate) fn doubts(&self) -> Vec<String> {
         let mistakes = self.findings.iter().any(|report| report.serious).then(|| "looks like a mistake".to_owned());
         let losers = self.loses.len();
         let losers = (losers > 0).then(|| format!("takes keys from {}", count(losers, "enrolled instance")));

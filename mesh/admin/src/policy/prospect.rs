@@ -17,7 +17,7 @@ const UNKNOWN: [&str; 7] = ["zone", "region", "image", "pending", "attested_by",
 
 /// The answer of the policies to a request for a volume's key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Prospect {
+pub(crate) enum Prospect {
     Permitted,
     NeedsApproval,
     /// It depends on these facts.
@@ -47,7 +47,7 @@ impl Candidate {
     }
 
     /// Evaluates the policies of a key, with a draft instead of the one in its scope.
-    pub fn prospect(&self, in_force: &EvaluationContext, draft: Option<Draft>, key: &KeyId) -> Prospect {
+    pub(crate) fn prospect(&self, in_force: &EvaluationContext, draft: Option<Draft>, key: &KeyId) -> Prospect {
         let draft = draft.map(|draft| DraftFile { path: "the new policy".into(), draft });
         let context = in_force.with(draft.as_slice());
         let prospect = context.ask(key, &self.facts, |scopes, request| {

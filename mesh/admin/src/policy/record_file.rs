@@ -24,7 +24,7 @@ pub const MAX_RECORDS: usize = 10_000;
 const MAX_DEPTH: usize = 4;
 
 #[derive(Debug)]
-pub struct RecordFile {
+pub(crate) struct RecordFile {
     path: PathBuf,
     pub is_table: bool,
     /// The fields outside the records.

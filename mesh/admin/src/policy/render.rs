@@ -55,7 +55,7 @@ impl EvaluationContext {
     }
 
     /// Warns of the permits that give a key to machines other than its owner. `keys` names it.
-    pub fn wider_permits(&self, explanation: &Explanation, keys: &str) -> Option<String> {
+    pub(crate) fn wider_permits(&self, explanation: &Explanation, keys: &str) -> Option<String> {
         let wider = explanation.wider_permits().take(MAX_PERMITS);
         let mut lines: Vec<String> = wider.map(|(policy, rule)| self.line(policy, rule.line)).collect();
         // A scope can have equal policies.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use keymesh_advisor::proposal::NO_REQUEST;
+pub(crate) use keymesh_advisor::proposal::NO_REQUEST;
 use keymesh_mesh::evidence::forms::provider_of;
 use keymesh_wire::body::{InstanceFacts, Verdict};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry, DecisionEntry};
@@ -119,7 +119,7 @@ pub struct Decision {
     pub used: Option<u32>,
     /// True if the same approver has decided again since.
     pub replaced: bool,
-    /// True if it counts: it has not ended, and the approver still has the role. Absent from nodes of earlier versions.
+    /// True if it counts: it has not ended, and the approver still has the role. Only the list of approvals has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_effect: Option<bool>,
     /// The only request that it permits, identified by the hash of the agent's receipt.
@@ -279,7 +279,7 @@ fn approved(approvals: usize, required: Option<usize>) -> String {
 }
 
 /// Returns a line that names the nodes that did not answer, if any, with the reasons.
-pub fn silent_note(silent: &BTreeMap<String, String>) -> String {
+pub(crate) fn silent_note(silent: &BTreeMap<String, String>) -> String {
     let nodes: Vec<String> = silent.iter().map(|(name, why)| format!("{name} ({why})")).collect();
     let note = format!("\nnote: machines may also wait at nodes that did not answer: {}", nodes.join(", "));
     if nodes.is_empty() { String::new() } else { note }

@@ -24,7 +24,7 @@ const WARNING_PERIOD: Millis = Millis::seconds(30 * 86_400);
 
 /// What `keymesh client add` adds to the JSON of its statements.
 #[derive(Debug, Serialize)]
-pub struct AddedClient {
+pub(crate) struct AddedClient {
     pub client: String,
     pub keyring: KeyringId,
     pub keyring_path: String,
@@ -60,7 +60,7 @@ pub struct AddedClient {
 
 /// A certificate that a client presents.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct ClientCertificate {
+pub(crate) struct ClientCertificate {
     pub file: String,
     pub subject: String,
     /// The SHA-256 of its public key.

@@ -56,7 +56,7 @@ struct Proposal {
 }
 
 /// Returns the epochs of a root that are in progress. `now` determines on which requests custodians act.
-pub fn epochs_in_progress(
+pub(crate) fn epochs_in_progress(
     document: &Document,
     tenant: &TenantState,
     root: RootId,
@@ -75,7 +75,12 @@ pub fn epochs_in_progress(
 
 /// Returns the reshares that were proposed for the current epoch of a committee but lost it to another change. They
 /// have no effect.
-pub fn lost_reshares(document: &Document, root: RootId, place: u8, committee: &RootCommittee) -> Vec<StatementId> {
+pub(crate) fn lost_reshares(
+    document: &Document,
+    root: RootId,
+    place: u8,
+    committee: &RootCommittee,
+) -> Vec<StatementId> {
     let sharing = EpochRef { root, committee: place, epoch: committee.epoch };
     let logs = EpochLog::from_graph(document.graph());
     let changes = logs.get(&sharing).map(|log| &log.changes).into_iter().flatten();
@@ -288,7 +293,7 @@ impl EpochProgress {
 
     /// Explains what it waits for and how to continue, starting with `waits for`. Returns `None` if custodians have all
     /// they need.
-    pub fn waits_for(&self) -> Option<String> {
+    pub(crate) fn waits_for(&self) -> Option<String> {
         match &self.waits_for {
             Some(missing) => Some(missing.words.clone()),
             None if self.proposals.iter().all(|proposal| !proposal.in_effect) => {

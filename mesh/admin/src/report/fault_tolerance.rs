@@ -14,7 +14,7 @@ use crate::text::format::{count, indent, list_words};
 use crate::text::table::Table;
 
 /// The smallest layouts that no provider can open alone and that survive the loss of one node.
-pub const SMALLEST: &str = "\
+pub(crate) const SMALLEST: &str = "\
 The smallest layouts that survive the loss of any one node:
   three providers  2 of 3, one node at each; any one provider can be lost
   two providers    3 of 4, two nodes at each; releases need both providers
@@ -141,7 +141,7 @@ pub fn describe(committees: &[Committee]) -> String {
 }
 
 /// Returns ` of committee N` if a root has several committees.
-pub fn of_committee(place: usize, committees: usize) -> String {
+pub(crate) fn of_committee(place: usize, committees: usize) -> String {
     if committees > 1 { format!(" of committee {}", place + 1) } else { String::new() }
 }
 

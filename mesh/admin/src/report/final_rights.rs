@@ -13,7 +13,7 @@ use crate::text::time::moment;
 
 /// Time after the creation of a tenant in which its first block is expected. Nodes wait up to ten seconds for a node that
 /// they have not reached yet.
-pub const FIRST_BLOCK_TIME: Millis = Millis::seconds(12);
+pub(crate) const FIRST_BLOCK_TIME: Millis = Millis::seconds(12);
 
 /// The condition under which the rights of a tenant become final.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Awaited {
 
 impl Awaited {
     /// Combines the answers of the nodes that decide.
-    pub fn from_answers(answers: &[(NodeId, FinalityConditions)]) -> Self {
+    pub(crate) fn from_answers(answers: &[(NodeId, FinalityConditions)]) -> Self {
         let missing: BTreeSet<NodeId> = answers.iter().flat_map(|(_, awaited)| &awaited.missing).copied().collect();
         let never =
             answers.iter().filter(|(_, awaited)| *awaited == FinalityConditions::default()).map(|(node, _)| *node);
@@ -45,7 +45,7 @@ impl Awaited {
     }
 
     /// Returns true if the nodes are confirming the rights now.
-    pub fn is_imminent(&self, now: WallTime) -> bool {
+    pub(crate) fn is_imminent(&self, now: WallTime) -> bool {
         matches!(self, Self::Time(at) if *at <= now)
     }
 

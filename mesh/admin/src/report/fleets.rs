@@ -48,7 +48,7 @@ pub struct FleetReport {
 
 /// The definition of a fleet.
 #[derive(Debug, Serialize)]
-pub struct DefinitionReport {
+pub(crate) struct DefinitionReport {
     fleet: String,
     account: String,
     issuer: Option<String>,

@@ -26,7 +26,7 @@ impl Members {
 
 /// The readiness of a leased keyring for new versions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Readiness {
+pub(crate) enum Readiness {
     /// New versions are sealed to this generation.
     Current(GenerationRef),
     /// New versions will be sealed to this generation once a lessee has attested it.
@@ -36,7 +36,7 @@ pub enum Readiness {
 }
 
 /// Returns the readiness of a keyring, or `None` for a quorum keyring, which has no generations.
-pub fn readiness(keyring: &Keyring, members: &Members) -> Option<Readiness> {
+pub(crate) fn readiness(keyring: &Keyring, members: &Members) -> Option<Readiness> {
     match keyring.class {
         CustodyClass::Quorum => return None,
         CustodyClass::Leased { .. } => {}
@@ -47,7 +47,7 @@ pub fn readiness(keyring: &Keyring, members: &Members) -> Option<Readiness> {
 }
 
 /// Like [`readiness`], but without generations that are protected worse against quantum computers than a new one.
-pub fn best_readiness(tenant: &PartialState, keyring: &Keyring, members: &Members) -> Option<Readiness> {
+pub(crate) fn best_readiness(tenant: &PartialState, keyring: &Keyring, members: &Members) -> Option<Readiness> {
     let mut strong = keyring.clone();
     let best = tenant.best_protection(keyring);
     strong.generations.retain(|generation| tenant.protection_of_generation(keyring, generation) >= best);
@@ -55,7 +55,7 @@ pub fn best_readiness(tenant: &PartialState, keyring: &Keyring, members: &Member
 }
 
 /// Returns the state of a generation in a word or two, also for JSON.
-pub fn state_of(readiness: Option<&Readiness>, generation: &GenerationState, members: &Members) -> &'static str {
+pub(crate) fn state_of(readiness: Option<&Readiness>, generation: &GenerationState, members: &Members) -> &'static str {
     match readiness {
         Some(Readiness::Current(id)) if *id == generation.id => "current",
         Some(Readiness::Awaited(id)) if *id == generation.id => "waits for a lessee",

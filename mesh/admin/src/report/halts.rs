@@ -19,7 +19,7 @@ use crate::text::view::View;
 
 /// What `keymesh halt` adds to the JSON of its statement.
 #[derive(Debug, Serialize)]
-pub struct HaltReport {
+pub(crate) struct HaltReport {
     #[serde(flatten)]
     pub halt: KnownHalt,
     /// True if all nodes have the halt.
@@ -75,7 +75,7 @@ impl KnownHalt {
     }
 
     /// Describes the halt of the mesh.
-    pub fn of_mesh(halt: &Halt, names: &Names) -> Self {
+    pub(crate) fn of_mesh(halt: &Halt, names: &Names) -> Self {
         Self {
             halt: halt.statement,
             all_tenants: true,
@@ -91,7 +91,7 @@ impl KnownHalt {
     }
 
     /// Returns true if the halt waits for a second operator.
-    pub fn is_proposed(&self) -> bool {
+    pub(crate) fn is_proposed(&self) -> bool {
         self.all_tenants && self.until.is_some()
     }
 }

@@ -106,7 +106,7 @@ fn way_out(held: &[ProviderShares]) -> String {
 }
 
 /// Says how admins permit that a provider could open a root alone.
-pub fn how_to_accept(provider: &str) -> String {
+pub(crate) fn how_to_accept(provider: &str) -> String {
     format!("If you trust {provider} with all your keys: keymesh root accept-provider {provider}")
 }
 
@@ -146,7 +146,7 @@ pub struct Member {
 
 impl Member {
     /// Returns true if the custodian can use its share and vote, provided that it runs.
-    pub fn can_contribute(&self) -> bool {
+    pub(crate) fn can_contribute(&self) -> bool {
         self.obstacle().is_none()
     }
 
@@ -160,7 +160,7 @@ impl Member {
     }
 
     /// Returns true if the provider can read what the custodian stores.
-    pub fn is_exposed_to(&self, provider: &str) -> bool {
+    pub(crate) fn is_exposed_to(&self, provider: &str) -> bool {
         !self.own && self.provider == provider
     }
 }
@@ -216,7 +216,7 @@ impl Committee {
     }
 
     /// Groups the shares by a property of their holders, for example by provider.
-    pub fn shares_by(&self, of: impl Fn(&Member) -> &str) -> BTreeMap<String, Vec<String>> {
+    pub(crate) fn shares_by(&self, of: impl Fn(&Member) -> &str) -> BTreeMap<String, Vec<String>> {
         let mut shares: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for member in &self.members {
             shares.entry(of(member).to_owned()).or_default().push(member.name.clone());
@@ -225,7 +225,7 @@ impl Committee {
     }
 
     /// Returns the names of the members whose shares a provider can read.
-    pub fn exposed_to(&self, provider: &str) -> Vec<String> {
+    pub(crate) fn exposed_to(&self, provider: &str) -> Vec<String> {
         let exposed = self.members.iter().filter(|member| member.is_exposed_to(provider));
         exposed.map(|member| member.name.clone()).collect()
     }
@@ -241,7 +241,7 @@ impl Committee {
     }
 
     /// Describes what opens it: `3 of the 5 of aws`, `3 of 5 at aws, azure and gcp`.
-    pub fn phrase(&self) -> String {
+    pub(crate) fn phrase(&self) -> String {
         format!("{} of {}", self.threshold, self.whose())
     }
 
@@ -316,7 +316,7 @@ pub(crate) fn open_alone_words(providers: &[String], root: &str) -> String {
 }
 
 /// Returns the custodians on the tenant's own hardware, if they hold a threshold of every committee.
-pub fn own_custodians_that_open_alone(committees: &[Committee]) -> Option<Vec<String>> {
+pub(crate) fn own_custodians_that_open_alone(committees: &[Committee]) -> Option<Vec<String>> {
     let own = |committee: &Committee| -> Vec<String> {
         committee.members.iter().filter(|member| member.own).map(|member| member.name.clone()).collect()
     };
@@ -350,17 +350,17 @@ pub fn provider_sets_that_open(committees: &[Committee]) -> Vec<Vec<String>> {
 }
 
 /// Returns the zones whose loss leaves fewer custodians than the threshold in a committee.
-pub fn zones_that_stop_opening(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn zones_that_stop_opening(committees: &[Committee]) -> Vec<String> {
     zones(committees, |committee, zone| committee.without_zone(zone) < committee.threshold)
 }
 
 /// Returns the zones whose loss leaves too few custodians in a committee to fix an enrolment.
-pub fn zones_that_stop_enrolment(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn zones_that_stop_enrolment(committees: &[Committee]) -> Vec<String> {
     zones(committees, |committee, zone| committee.without_zone(zone) < committee.quorum().to_enrol())
 }
 
 /// Returns the providers whose loss leaves fewer custodians than the threshold in a committee.
-pub fn providers_that_stop_opening(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn providers_that_stop_opening(committees: &[Committee]) -> Vec<String> {
     let stops = |provider: &&str| {
         committees
             .iter()
@@ -370,7 +370,7 @@ pub fn providers_that_stop_opening(committees: &[Committee]) -> Vec<String> {
 }
 
 /// Returns the sorted names of the custodians that meet a condition.
-pub fn members_that(committees: &[Committee], meets: impl Fn(&Member) -> bool) -> Vec<String> {
+pub(crate) fn members_that(committees: &[Committee], meets: impl Fn(&Member) -> bool) -> Vec<String> {
     let members = committees.iter().flat_map(|committee| &committee.members);
     let names: BTreeSet<&String> = members.filter(|member| meets(member)).map(|member| &member.name).collect();
     names.into_iter().cloned().collect()
@@ -386,7 +386,7 @@ pub(crate) fn with_obstacles<'m>(members: impl IntoIterator<Item = &'m Member>) 
 }
 
 /// Returns the custodians that hold shares of more than one committee.
-pub fn custodians_of_several(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn custodians_of_several(committees: &[Committee]) -> Vec<String> {
     let mut seats: BTreeMap<NodeId, (usize, &str)> = BTreeMap::new();
     for member in committees.iter().flat_map(|committee| &committee.members) {
         seats.entry(member.node).or_insert((0, &member.name)).0 += 1;
@@ -405,7 +405,7 @@ pub fn phrase(committees: &[Committee]) -> String {
 }
 
 /// Returns the zones whose loss leaves too few custodians in every committee to make a revocation effective.
-pub fn zones_that_delay_revocation(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn zones_that_delay_revocation(committees: &[Committee]) -> Vec<String> {
     let names: BTreeSet<&str> = committees.iter().flat_map(|committee| &committee.members).map(|m| &*m.zone).collect();
     let delayed =
         |zone: &&str| committees.iter().all(|committee| committee.without_zone(zone) < committee.quorum().to_deny());

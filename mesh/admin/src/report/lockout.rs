@@ -58,7 +58,7 @@ impl Admins {
     }
 
     /// Returns the count after `more` suspensions.
-    pub fn with_suspended(self, more: usize) -> Self {
+    pub(crate) fn with_suspended(self, more: usize) -> Self {
         Self { active: self.active.saturating_sub(more), ..self }
     }
 
@@ -67,12 +67,12 @@ impl Admins {
     }
 
     /// Returns true if too few admins can act to change who the admins are.
-    pub fn is_stuck(self) -> bool {
+    pub(crate) fn is_stuck(self) -> bool {
         self.active < self.majority()
     }
 
     /// Returns true if one more lost key would make these changes impossible.
-    pub fn depends_on_each(self) -> bool {
+    pub(crate) fn depends_on_each(self) -> bool {
         self.active <= self.majority()
     }
 

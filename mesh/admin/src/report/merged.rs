@@ -31,7 +31,6 @@ pub struct MergeReport {
 
 /// A merge, with what a restore of it would lose.
 #[derive(Debug, Serialize)]
-#[doc(hidden)]
 pub struct CheckedMerge {
     #[serde(flatten)]
     pub(crate) merged: MergeReport,

@@ -19,7 +19,7 @@ const LISTED: u128 = 60;
 
 /// The minimal sets of custodians that open a root.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeSets {
+pub(crate) struct NodeSets {
     /// The number of custodians, each counted once.
     pub nodes: usize,
     /// The size of the smallest set that opens the root, if it could be computed.
@@ -34,7 +34,7 @@ pub struct NodeSets {
 }
 
 /// Counts the sets of custodians that open a root of these committees.
-pub fn node_sets(committees: &[Committee]) -> NodeSets {
+pub(crate) fn node_sets(committees: &[Committee]) -> NodeSets {
     let mut seats: BTreeMap<NodeId, (String, Vec<usize>)> = BTreeMap::new();
     for (place, committee) in committees.iter().enumerate() {
         for member in &committee.members {
@@ -112,7 +112,7 @@ fn as_text<S: Serializer>(number: &u128, serializer: S) -> Result<S::Ok, S::Erro
 }
 
 /// Returns the sets of `required` members of `people`.
-pub fn people_sets(people: &[String], required: usize) -> PeopleSets {
+pub(crate) fn people_sets(people: &[String], required: usize) -> PeopleSets {
     let count = choose(people.len(), required);
     PeopleSets {
         required,

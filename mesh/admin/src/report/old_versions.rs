@@ -27,7 +27,7 @@ pub struct OldVersions {
 }
 
 /// Returns the keys that have older versions under a root, by keyring.
-pub fn old_versions(tenant: &TenantState, root: &RootId) -> Vec<OldVersions> {
+pub(crate) fn old_versions(tenant: &TenantState, root: &RootId) -> Vec<OldVersions> {
     // There can be millions of keys.
     if tenant.usage_of(root).old_versions == 0 {
         return Vec::new();

@@ -316,7 +316,7 @@ impl SentReport {
     }
 
     /// Returns the verb for what the statements do: `is`, or `is proposed to be` while they are not in effect.
-    pub fn verb(&self) -> &'static str {
+    pub(crate) fn verb(&self) -> &'static str {
         if self.is_effective() { "is" } else { "is proposed to be" }
     }
 }

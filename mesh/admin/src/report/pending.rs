@@ -133,7 +133,7 @@ impl Render for PendingList {
 }
 
 /// Explains that the author of a proposal could not make it any more.
-pub fn lost_right_words(author: &str, lost: LostRight) -> String {
+pub(crate) fn lost_right_words(author: &str, lost: LostRight) -> String {
     match lost {
         LostRight::Suspended => format!("{author} is suspended; do not approve this unless you know why it is needed"),
         LostRight::Ended => {

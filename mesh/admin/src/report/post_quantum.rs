@@ -159,7 +159,7 @@ impl QuantumReport {
     }
 
     /// Returns the summary, and what is needed to open each keyring.
-    pub fn details(&self, view: &View) -> String {
+    pub(crate) fn details(&self, view: &View) -> String {
         let mut sections = vec![self.lines().join("\n")];
         if self.protects.is_none() {
             return sections.remove(0);
@@ -229,7 +229,7 @@ impl RootProtection {
 }
 
 /// The steps after which recovery holders can have shares of set secrets.
-pub const NEW_CARDS: &str =
+pub(crate) const NEW_CARDS: &str =
     "each holder runs `keymesh holder upgrade`, then the admins run `keymesh root holders` again";
 
 fn threshold(root: &Root) -> usize {

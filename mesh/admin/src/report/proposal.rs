@@ -1,6 +1,7 @@
 //! The content of proposals, which the web console shows in the same words.
 
-pub use keymesh_advisor::proposal::{details, role_words, summary};
+pub(crate) use keymesh_advisor::proposal::role_words;
+pub use keymesh_advisor::proposal::{details, summary};
 
 #[cfg(test)]
 mod tests;

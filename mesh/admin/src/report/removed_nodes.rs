@@ -109,7 +109,7 @@ fn is_known(mesh: &Document, nodes: &[NodeReport]) -> bool {
 }
 
 /// Describes which tenants still need removed nodes.
-pub fn needed_by_tenants(removed: &[RemovedNode]) -> Vec<String> {
+pub(crate) fn needed_by_tenants(removed: &[RemovedNode]) -> Vec<String> {
     let mut by_tenant: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for node in removed {
         for tenant in &node.tenants {

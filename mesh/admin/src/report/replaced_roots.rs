@@ -203,7 +203,7 @@ impl ReplacedRoot {
     }
 
     /// Returns what an admin has to do, or what the replacement waits for.
-    pub fn next_steps(&self) -> Vec<String> {
+    pub(crate) fn next_steps(&self) -> Vec<String> {
         let (old, new) = (short(&self.root), short(&self.replaced_by));
         if self.lost_root == Some(self.replaced_by) {
             return vec![format!("no key can move, because {new} is lost; see `keymesh status`")];

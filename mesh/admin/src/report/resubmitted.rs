@@ -99,7 +99,7 @@ impl ResubmittedDenials {
     }
 
     /// Returns true if the key signs anything.
-    pub fn has_statements(&self) -> bool {
+    pub(crate) fn has_statements(&self) -> bool {
         self.confirmed
             || [&self.again, &self.lifted, &self.proposed, &self.withdrawn, &self.waived]
                 .iter()

@@ -108,7 +108,7 @@ fn witness_counts(tenant: &PartialState, entry: &RevocationEntry, names: &Names)
 }
 
 /// Returns the longest lease of the tenant's keyrings.
-pub fn longest_lease(tenant: &PartialState) -> Millis {
+pub(crate) fn longest_lease(tenant: &PartialState) -> Millis {
     let leases = tenant.keyrings().values().filter_map(|keyring| match &keyring.class {
         CustodyClass::Leased { lease, .. } => Some(*lease),
         CustodyClass::Quorum => None,

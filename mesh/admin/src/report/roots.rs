@@ -163,7 +163,7 @@ impl RootStatus {
 }
 
 /// Returns the public hash of a root, which agents pin.
-pub fn hash_of(root: &Root) -> Option<String> {
+pub(crate) fn hash_of(root: &Root) -> Option<String> {
     let public = |committee: &RootCommittee| RootPublic::<Ristretto>::from_bytes(committee.public.as_deref()?).ok();
     let publics: Vec<RootPublic<Ristretto>> = root.committees.iter().map(public).collect::<Option<_>>()?;
     Some(HEXLOWER.encode(&public_hash(&publics)))

@@ -107,7 +107,7 @@ impl NodeReport {
     }
 
     /// Returns the time up to which one of its continuous backups has everything.
-    pub fn backup_reach(&self) -> Option<WallTime> {
+    pub(crate) fn backup_reach(&self) -> Option<WallTime> {
         self.continuous_backups.iter().filter_map(|backup| backup.reach).max()
     }
 
@@ -243,7 +243,7 @@ pub fn is_lost(peer: &PeerStatus) -> bool {
 }
 
 /// Returns the missing connections, as pairs of names, according to the nodes' reports on their peers.
-pub fn missing_connections(nodes: &[NodeReport]) -> Vec<(String, String)> {
+pub(crate) fn missing_connections(nodes: &[NodeReport]) -> Vec<(String, String)> {
     let answers = nodes.iter().filter_map(|node| Some((node, node.status()?)));
     let lost = answers.flat_map(|(node, status)| {
         status.peers.iter().filter(|peer| is_lost(peer)).map(|peer| (node.name.clone(), peer.name.clone()))

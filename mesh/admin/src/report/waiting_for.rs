@@ -13,7 +13,7 @@ use crate::text::words::holder_names;
 
 /// A step of a change at which custodians still have to act.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WaitingFor {
+pub(crate) struct WaitingFor {
     pub at: ResharingStep,
     /// Custodians that have acted.
     pub have: Vec<String>,
@@ -25,7 +25,7 @@ pub struct WaitingFor {
 
 /// A step of a change at which custodians still have to act, with an explanation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct MissingCustodians {
+pub(crate) struct MissingCustodians {
     #[serde(rename = "for")]
     pub step: &'static str,
     pub missing: Vec<String>,
@@ -36,7 +36,7 @@ pub struct MissingCustodians {
 
 impl MissingCustodians {
     /// Reports that the new custodians wait for the shares of recovery holders.
-    pub fn recovery_holders(set: &HolderSet) -> Self {
+    pub(crate) fn recovery_holders(set: &HolderSet) -> Self {
         let (missing, needed) = (holder_names(set), usize::from(set.threshold));
         let words = format!(
             "waits for the shares of {needed} of the recovery holders {}; continue with `keymesh root recover`",
@@ -48,7 +48,7 @@ impl MissingCustodians {
 
 /// The next step of the custodians.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ResharingStep {
+pub(crate) enum ResharingStep {
     /// All custodians offer keys for a refresh.
     RefreshKeys,
     /// New custodians offer keys for a reshare.

@@ -67,7 +67,7 @@ fn first_request(env: &Env, set: Option<&str>) -> Result<DrillFile, AdminError> 
 }
 
 /// Creates a request for the holders of a set, without the deals that are known to be false.
-pub fn new_request(
+pub(crate) fn new_request(
     env: &Env,
     document: &Document,
     set: &StatementId,

@@ -59,7 +59,7 @@ fn no_layout(tenant: &TenantState, nodes: &[&Placement]) -> AdminError {
 }
 
 /// Returns an error if the tenant has another root, or a proposal of one. A second root is never a default.
-pub fn ensure_first(document: &Document, proposal: &Body) -> Result<(), AdminError> {
+pub(crate) fn ensure_first(document: &Document, proposal: &Body) -> Result<(), AdminError> {
     let Some(tenant) = document.tenant() else { return Ok(()) };
     let another = "to add another one, name --custodians and --threshold";
     if let Some(root) = tenant.roots.values().find(|root| !root.retired) {

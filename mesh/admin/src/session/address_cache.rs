@@ -38,12 +38,12 @@ impl AddressCache {
     }
 
     /// Returns true if a door was tried and did not answer.
-    pub fn has_failed(&self, door: SocketAddr) -> bool {
+    pub(crate) fn has_failed(&self, door: SocketAddr) -> bool {
         self.learnt().tried.get(&door) == Some(&false)
     }
 
     /// Adds the records that a node returned.
-    pub fn learn(&self, mesh: MeshId, envelopes: &[Vec<u8>]) {
+    pub(crate) fn learn(&self, mesh: MeshId, envelopes: &[Vec<u8>]) {
         let mut learnt = self.learnt();
         for (node, record) in addresses::newest(mesh, envelopes) {
             if learnt.records.get(&node).is_none_or(|known| known.counter < record.counter) {
@@ -86,7 +86,7 @@ impl AddressCache {
     }
 
     /// Updates the doors in a context. Returns true if any changed.
-    pub fn correct(&self, context: &mut Context) -> bool {
+    pub(crate) fn correct(&self, context: &mut Context) -> bool {
         let mut is_corrected = false;
         for node in &mut context.nodes {
             let door = self.door(&node.node, node.door);

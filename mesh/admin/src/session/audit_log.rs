@@ -84,7 +84,7 @@ impl Gathered {
 
     /// Adds the tenant's nodes that refused or were not queried to those that did not answer, because their records are
     /// missing.
-    pub fn expect_from(&mut self, tenant: &PartialState, names: &Names) {
+    pub(crate) fn expect_from(&mut self, tenant: &PartialState, names: &Names) {
         let is_placed = |door: &Door| door.node.is_some_and(|node| tenant.nodes().contains_key(&node));
         let missing = self.refused.drain(..).filter(|(door, _)| is_placed(door));
         self.silent.extend(missing.map(|(door, error)| (door.name, without_address(&error))));
@@ -100,7 +100,7 @@ impl Gathered {
     }
 
     /// Returns all records, including those from copies.
-    pub fn into_records(self) -> impl Iterator<Item = AuditRecord> {
+    pub(crate) fn into_records(self) -> impl Iterator<Item = AuditRecord> {
         let own = self.nodes.into_iter().flat_map(|pages| pages.records);
         own.chain(self.copied.into_iter().map(|copied| copied.entry)).map(|entry| entry.record)
     }
@@ -150,7 +150,7 @@ pub fn placed_doors(env: &Env, tenant: &PartialState, doors: &[Door]) -> Vec<Doo
 }
 
 /// Like [`placed_doors`], with the nodes of this mesh.
-pub fn placed_doors_in(env: &Env, mesh: Option<&MeshState>, tenant: &PartialState, doors: &[Door]) -> Vec<Door> {
+pub(crate) fn placed_doors_in(env: &Env, mesh: Option<&MeshState>, tenant: &PartialState, doors: &[Door]) -> Vec<Door> {
     let mut all = doors.to_vec();
     for card in mesh.into_iter().flat_map(|mesh| mesh.nodes.values()) {
         if tenant.nodes().contains_key(&card.node) && !all.iter().any(|door| door.node == Some(card.node)) {
@@ -173,7 +173,7 @@ pub fn gather(env: &Env, doors: &[Door], asked: &AuditQuery) -> Result<Gathered,
 ///
 /// # Errors
 /// As [`gather`].
-pub fn gather_as(
+pub(crate) fn gather_as(
     env: &Env,
     mesh: MeshId,
     signer: &dyn Signer,

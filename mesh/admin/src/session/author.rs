@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::names::{Names, of_all_nodes};
 use keymesh_entries::excerpts::inbox::former_and_present;
-pub use keymesh_entries::excerpts::inbox::with_former;
+pub(crate) use keymesh_entries::excerpts::inbox::with_former;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::Person;
@@ -42,7 +42,7 @@ pub fn called(document: &Document, text: &str) -> BTreeMap<PrincipalId, Person> 
 }
 
 /// Returns all names that the document ever gave to a person.
-pub fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
+pub(crate) fn names_of(document: &Document, who: &PrincipalId) -> BTreeSet<String> {
     let known = former_and_present(document).into_iter();
     known.filter(|person| person.principal == *who).map(|person| person.name).collect()
 }

@@ -36,7 +36,7 @@ use keymesh_wire::sign::Signer;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
-pub use self::base_state::BaseState;
+pub(crate) use self::base_state::BaseState;
 use super::confirmation::Confirmation;
 use super::connect::{self, Delivery, FetchedDocument, FetchedTenant, NodeSelection, Reader};
 use super::denial_journal::{self, replay, rules};
@@ -112,7 +112,7 @@ pub struct SubmitReport<G = FetchedDocument> {
 
 impl ChangeSet {
     /// Starts a change set on the tenant of the flag or context.
-    pub fn on_tenant(env: &Env) -> Result<Self, AdminError> {
+    pub(crate) fn on_tenant(env: &Env) -> Result<Self, AdminError> {
         Self::on_named_tenant(env, None)
     }
 
@@ -124,7 +124,7 @@ impl ChangeSet {
     }
 
     /// Starts a change set on a tenant; without a name, on that of the flag or context.
-    pub fn on_named_tenant(env: &Env, named: Option<&str>) -> Result<Self, AdminError> {
+    pub(crate) fn on_named_tenant(env: &Env, named: Option<&str>) -> Result<Self, AdminError> {
         let signer = env.signer()?;
         let FetchedTenant { held, doors } = settled_document(env, named, NodeSelection::First)?;
         note_tenant(env, held.tenant());
@@ -132,7 +132,7 @@ impl ChangeSet {
     }
 
     /// Starts a change set on the mesh.
-    pub fn on_mesh(env: &Env) -> Result<Self, AdminError> {
+    pub(crate) fn on_mesh(env: &Env) -> Result<Self, AdminError> {
         let signer = env.signer()?;
         let held = env.mesh_document()?.clone();
         let doors = connect::all_doors(env, &held.document);
@@ -141,7 +141,7 @@ impl ChangeSet {
     }
 
     /// Sends each node the statements that it did not show. A new node has only the genesis.
-    pub fn send_everything(self, env: &Env) -> Result<SubmitReport, AdminError> {
+    pub(crate) fn send_everything(self, env: &Env) -> Result<SubmitReport, AdminError> {
         let lacking = self.doors.iter().map(|door| (door.address, self.held.lacking(door))).collect();
         self.deliver(env, &lacking, NodeSelection::All)
     }
@@ -178,23 +178,23 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Sends the statements to one node first, which all commands choose alike. Otherwise, each node could accept another of
     /// several conflicting changes.
-    pub fn raced(self) -> Self {
+    pub(crate) fn raced(self) -> Self {
         Self { is_raced: true, ..self }
     }
 
     /// Marks the statements as repetitions from the journal of denials. They stay out of it, and a document of any level needs them.
-    pub fn repeating_journal(self) -> Self {
+    pub(crate) fn repeating_journal(self) -> Self {
         Self { is_journaled: false, is_gated: false, ..self }
     }
 
     /// Reads the document again and drops the statements that were not sent.
-    pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
+    pub(crate) fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
         (self.changes, self.steps, self.whole, self.blobs, self.warnings, self.state_before) = Default::default();
         self.held.reread(env)
     }
 
     /// Adds nodes to send to.
-    pub fn also_to(&mut self, doors: impl IntoIterator<Item = Door>) {
+    pub(crate) fn also_to(&mut self, doors: impl IntoIterator<Item = Door>) {
         for door in doors {
             if !self.doors.iter().any(|known| known.address == door.address) {
                 self.doors.push(door);
@@ -262,7 +262,7 @@ impl<G: BaseState> ChangeSet<G> {
     ///
     /// # Errors
     /// [`ErrorKind::NotEntitled`] if it would be void.
-    pub fn add_at(&mut self, time: WallTime, body: &Body) -> Result<StatementId, AdminError> {
+    pub(crate) fn add_at(&mut self, time: WallTime, body: &Body) -> Result<StatementId, AdminError> {
         self.check_level(body)?;
         let statement = self.held.sign(&*self.signer, time, body)?;
         let id = statement.id();
@@ -482,7 +482,7 @@ impl<G: BaseState> ChangeSet<G> {
     }
 
     /// Returns the statements that sending would make or endorse.
-    pub fn unsent(&self) -> impl Iterator<Item = &CheckedStatement> {
+    pub(crate) fn unsent(&self) -> impl Iterator<Item = &CheckedStatement> {
         let new = self.changes.iter().filter(|change| change.signed.is_some()).filter_map(Item::statement);
         new.map(|made| match made.body() {
             Some(Body::Endorse(proposal)) => self.held.find(proposal).unwrap_or(made),
@@ -561,7 +561,7 @@ fn is_in_progress(tenant: &PartialState, root: &Root, absent: &BTreeSet<NodeId>)
 }
 
 /// Returns the error for a statement in a tenant to which `who` has no right.
-pub fn not_entitled(tenant: &PartialState, who: PrincipalId, body: &Body) -> AdminError {
+pub(crate) fn not_entitled(tenant: &PartialState, who: PrincipalId, body: &Body) -> AdminError {
     let needs = Right::to(tenant, body).missing(tenant, &who, body);
     let error = refused(Some(tenant.admins()), who, body, format!("tenant {}", tenant.name()), "", needs);
     let is_in_files = change::is_operation(body) && !matches!(body, Body::SetOwner(_));
@@ -599,7 +599,7 @@ fn refused(
 }
 
 /// Returns the status of a statement in a document.
-pub fn status_of(document: &Document, id: &StatementId) -> StatementStatus {
+pub(crate) fn status_of(document: &Document, id: &StatementId) -> StatementStatus {
     match Fate::by_signatures(document, id) {
         Fate::Lacks { have, required } => StatementStatus::Waits { have, required },
         Fate::Agreed => StatementStatus::Agreed,

@@ -18,7 +18,7 @@ use crate::report::outcome::Unconfirmed;
 
 /// The nodes whose acknowledgements count, and the number of them that a change needs.
 #[derive(Debug)]
-pub struct Confirmation {
+pub(crate) struct Confirmation {
     serving: BTreeSet<NodeId>,
     needed: usize,
 }
@@ -48,7 +48,7 @@ impl Confirmation {
     }
 
     /// Returns what is missing after the last attempt, and warns of it.
-    pub fn conclude(&self, env: &Env, delivery: &Delivery) -> Option<Unconfirmed> {
+    pub(crate) fn conclude(&self, env: &Env, delivery: &Delivery) -> Option<Unconfirmed> {
         self.check(delivery).inspect(|unconfirmed| env.note_unconfirmed(*unconfirmed))
     }
 

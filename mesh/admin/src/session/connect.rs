@@ -78,18 +78,18 @@ impl FetchedDocument {
     }
 
     /// Returns the statements that some door did not show, parents first.
-    pub fn not_everywhere(&self) -> impl Iterator<Item = &CheckedStatement> {
+    pub(crate) fn not_everywhere(&self) -> impl Iterator<Item = &CheckedStatement> {
         let all = self.document.graph().entries().iter().map(|entry| &entry.statement);
         all.filter(|statement| self.shown.values().any(|shown| !shown.contains(&statement.id())))
     }
 
     /// Returns true if a door showed this statement.
-    pub fn has_shown(&self, door: &Door, statement: &StatementId) -> bool {
+    pub(crate) fn has_shown(&self, door: &Door, statement: &StatementId) -> bool {
         self.shown.get(&door.address).is_some_and(|shown| shown.contains(statement))
     }
 
     /// Returns true if no door showed all that the others showed.
-    pub fn is_split(&self) -> bool {
+    pub(crate) fn is_split(&self) -> bool {
         let most = self.shown.values().max_by_key(|shown| shown.len());
         most.is_some_and(|most| self.shown.values().any(|other| !other.is_subset(most)))
     }
@@ -113,7 +113,7 @@ impl FetchedDocument {
     /// Returns an error if only one node of a tenant returned it, although it has others and the user did not choose that node. An
     /// old state could make the command seal a key to a generation or root that former nodes know. Also returns one for a
     /// [doubted](known_admins) document.
-    pub fn ensure_confirmed(&self, env: &Env) -> Result<(), AdminError> {
+    pub(crate) fn ensure_confirmed(&self, env: &Env) -> Result<(), AdminError> {
         known_admins::ensure_undoubted(env, &self.document.id().into())?;
         let Some((only, what)) = self.only_source(env) else { return Ok(()) };
         let hint = format!("start a second node, or rely on this one with --node {}", only.address);
@@ -147,7 +147,7 @@ impl FetchedDocument {
 }
 
 /// Returns the doors whose nodes are among the `placed` ones and in the mesh, and those without a pinned key.
-pub fn serving_doors(env: &Env, doors: &[Door], placed: &BTreeSet<NodeId>) -> Vec<Door> {
+pub(crate) fn serving_doors(env: &Env, doors: &[Door], placed: &BTreeSet<NodeId>) -> Vec<Door> {
     let is_member = |node: &NodeId| env.mesh_state().is_none_or(|mesh| mesh.nodes.contains_key(node));
     let serves = |door: &&Door| door.node.is_none_or(|node| placed.contains(&node) && is_member(&node));
     doors.iter().filter(serves).cloned().collect()
@@ -195,7 +195,7 @@ pub fn open(env: &Env, door: &Door, mesh: MeshId) -> Result<Client, ClientError>
 }
 
 /// Connects with another time limit, also for responses. A node that is slower does not count as failed.
-pub fn open_within(env: &Env, door: &Door, mesh: MeshId, within: Duration) -> Result<Client, ClientError> {
+pub(crate) fn open_within(env: &Env, door: &Door, mesh: MeshId, within: Duration) -> Result<Client, ClientError> {
     let trust = door.node.map_or_else(|| trust(env, mesh), Trust::Pinned);
     if env.silent_doors().take_probe(&door.address, env.platform.instant()) {
         probe(env, door.address, trust.clone(), mesh);
@@ -236,7 +236,7 @@ pub fn open_session(
 }
 
 /// Calls `ask` for all doors in parallel, and returns the results in the order of the doors.
-pub fn query_all<T: Send>(
+pub(crate) fn query_all<T: Send>(
     env: &Env,
     doors: &[Door],
     ask: impl Fn(&Door) -> Result<T, ClientError> + Sync,
@@ -245,7 +245,7 @@ pub fn query_all<T: Send>(
 }
 
 /// Reads all statements of a document in pages.
-pub fn read_statements(client: &mut Client, document: DocumentId) -> Result<Vec<Vec<u8>>, ClientError> {
+pub(crate) fn read_statements(client: &mut Client, document: DocumentId) -> Result<Vec<Vec<u8>>, ClientError> {
     let path = format!("/v1/documents/{document}");
     let (mut all, mut bytes) = (Vec::new(), 0);
     loop {
@@ -278,12 +278,12 @@ pub struct Reader<'e> {
 
 impl<'e> Reader<'e> {
     /// Returns a reader for the mesh's document, which needs no key.
-    pub fn anonymous(env: &'e Env) -> Result<Self, AdminError> {
+    pub(crate) fn anonymous(env: &'e Env) -> Result<Self, AdminError> {
         Ok(Self { env, mesh: env.mesh()?, signer: None })
     }
 
     /// Returns a reader that signs in with the user's key.
-    pub fn signed_in(env: &'e Env) -> Result<Self, AdminError> {
+    pub(crate) fn signed_in(env: &'e Env) -> Result<Self, AdminError> {
         Ok(Self { env, mesh: env.mesh()?, signer: Some(env.signer()?) })
     }
 
@@ -310,7 +310,7 @@ impl<'e> Reader<'e> {
     }
 
     /// Returns the document merged from the first two doors or, if one of them fails, from all.
-    pub fn two(&self, doors: &[Door], document: DocumentId, what: &str) -> Result<FetchedDocument, AdminError> {
+    pub(crate) fn two(&self, doors: &[Door], document: DocumentId, what: &str) -> Result<FetchedDocument, AdminError> {
         let (first, others) = doors.split_at(doors.len().min(2));
         match self.all(first, document, what) {
             Ok(fetched) if fetched.nodes() >= 2 => Ok(fetched),
@@ -360,7 +360,7 @@ impl<'e> Reader<'e> {
 
 /// Fetches the mesh's document from these doors and merges it. Use [`Env::mesh_document`] unless it has to be newer, or from
 /// other nodes.
-pub fn read_mesh(env: &Env, doors: &[Door]) -> Result<FetchedDocument, AdminError> {
+pub(crate) fn read_mesh(env: &Env, doors: &[Door]) -> Result<FetchedDocument, AdminError> {
     let reader = Reader::anonymous(env)?;
     let fetched = reader.all(doors, reader.mesh.into(), "the mesh's document")?;
     match fetched.document.mesh() {
@@ -374,12 +374,12 @@ pub fn read_mesh(env: &Env, doors: &[Door]) -> Result<FetchedDocument, AdminErro
 
 /// Returns the doors in the context, of admitted nodes, and of nodes with a pending admission. With `--node`, returns
 /// only the named ones.
-pub fn all_doors(env: &Env, mesh: &Document) -> Vec<Door> {
+pub(crate) fn all_doors(env: &Env, mesh: &Document) -> Vec<Door> {
     if env.has_node_flag() { env.doors() } else { every_door(env, mesh) }
 }
 
 /// Like [`all_doors`], but includes all nodes even with `--node`.
-pub fn every_door(env: &Env, mesh: &Document) -> Vec<Door> {
+pub(crate) fn every_door(env: &Env, mesh: &Document) -> Vec<Door> {
     let mut doors = env.doors();
     for card in expected_nodes(mesh) {
         // A second address works only from some networks, and a node that is down would count twice.
@@ -417,7 +417,7 @@ pub fn proposed_card(env: &Env, address: SocketAddr, node: NodeId) -> Option<Nod
 }
 
 /// Returns the doors on a node's card, pinned to its key.
-pub fn doors_of(card: &NodeCard) -> impl Iterator<Item = Door> {
+pub(crate) fn doors_of(card: &NodeCard) -> impl Iterator<Item = Door> {
     let addresses = card.door.iter().filter_map(|address| address.parse().ok());
     addresses.map(|address| Door { address, node: Some(card.node), name: card.name.clone() })
 }
@@ -502,16 +502,16 @@ pub fn tenant_document(env: &Env, named: Option<&str>, targets: NodeSelection) -
 
 /// Returns every door's status. If a node requires a session for it, opens one, provided that a key and a tenant are
 /// known.
-pub fn statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<Status, ClientError>)> {
+pub(crate) fn statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<Status, ClientError>)> {
     let timed = timed_statuses(env, doors, mesh).into_iter();
     timed.map(|(door, answer)| (door, answer.map(|(answer, _)| answer.status))).collect()
 }
 
 /// A status, and this machine's time halfway between request and response.
-pub type TimedStatus = (NodeStatus, WallTime);
+pub(crate) type TimedStatus = (NodeStatus, WallTime);
 
 /// Like [`statuses`], with the time of each response.
-pub fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<TimedStatus, ClientError>)> {
+pub(crate) fn timed_statuses(env: &Env, doors: &[Door], mesh: MeshId) -> Vec<(Door, Result<TimedStatus, ClientError>)> {
     let signer = env.signer().ok();
     let tenant = env.tenant_offline(None).ok().flatten();
     query_all(env, doors, |door| {
@@ -601,7 +601,7 @@ pub fn deliver(
 }
 
 /// Sends statements, parents first, and their ciphertexts to one door. Returns the node that accepted them.
-pub fn deliver_to(
+pub(crate) fn deliver_to(
     env: &Env,
     door: &Door,
     mesh: MeshId,
@@ -643,7 +643,7 @@ pub fn deliver_to(
 ///
 /// # Errors
 /// [`ClientError`] if the node does not answer, or is overloaded.
-pub fn submit_again(client: &mut Client, held: &FetchedDocument) -> Result<(), ClientError> {
+pub(crate) fn submit_again(client: &mut Client, held: &FetchedDocument) -> Result<(), ClientError> {
     let entries = held.document.graph().entries().iter();
     let statements: Vec<Vec<u8>> = entries.map(|entry| entry.statement.bytes().to_vec()).collect();
     for batch in batches::pack(&statements, &[]) {

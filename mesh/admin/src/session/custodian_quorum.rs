@@ -71,7 +71,7 @@ impl QuorumMember {
 
 /// Custodians that answer, at least t of every committee.
 #[derive(Debug)]
-pub struct CustodianQuorum {
+pub(crate) struct CustodianQuorum {
     platform: Arc<dyn Platform>,
     document: DocumentId,
     /// In the order of the doors in the context. Statements go to the first member, too.
@@ -154,7 +154,7 @@ impl CustodianQuorum {
     }
 
     /// Like [`CustodianQuorum::connect`], for the custodians behind these doors.
-    pub fn connect_among(env: &Env, tenant: TenantId, doors: Vec<Door>) -> Option<Self> {
+    pub(crate) fn connect_among(env: &Env, tenant: TenantId, doors: Vec<Door>) -> Option<Self> {
         Self::connect_with(env, tenant, doors, &Memory::read(env, &tenant).ok()?)
     }
 
@@ -234,7 +234,7 @@ impl CustodianQuorum {
     }
 
     /// Returns true if all members return the same overview.
-    pub fn agrees(&self) -> bool {
+    pub(crate) fn agrees(&self) -> bool {
         self.members.iter().all(|member| member.overview == self.members[0].overview)
     }
 
@@ -260,7 +260,7 @@ impl CustodianQuorum {
     }
 
     /// Returns the kinds of the proposals that any member shows now, and that the overview lacks.
-    pub fn kinds_of_new_proposals(&mut self) -> Result<BTreeSet<String>, AdminError> {
+    pub(crate) fn kinds_of_new_proposals(&mut self) -> Result<BTreeSet<String>, AdminError> {
         let now: Vec<TenantOverview> = self.ask("/frame")?;
         let known: BTreeSet<_> = self.overview().pending.iter().map(|proposal| proposal.statement).collect();
         let pending = now.into_iter().flat_map(|overview| overview.pending);
@@ -273,7 +273,7 @@ impl CustodianQuorum {
     }
 
     /// Returns the overview of each member.
-    pub fn overviews(&self) -> impl Iterator<Item = &TenantOverview> {
+    pub(crate) fn overviews(&self) -> impl Iterator<Item = &TenantOverview> {
         self.members.iter().map(|member| &member.overview)
     }
 
@@ -341,7 +341,7 @@ impl CustodianQuorum {
     }
 
     /// Returns the number of list entries on which the members did not agree.
-    pub fn disagreements(&self) -> usize {
+    pub(crate) fn disagreements(&self) -> usize {
         self.disagreements
     }
 
@@ -421,7 +421,7 @@ impl CustodianQuorum {
 
     /// Returns the number of keys in the keyrings according to each member. While keys are being created, these always
     /// differ.
-    pub fn usages(&mut self) -> Result<Vec<Usage>, AdminError> {
+    pub(crate) fn usages(&mut self) -> Result<Vec<Usage>, AdminError> {
         self.ask("/usage")
     }
 

@@ -46,7 +46,7 @@ pub struct Decision {
 }
 
 /// Returns true if the journal records signatures under such a statement.
-pub fn is_recorded(body: &Body) -> bool {
+pub(crate) fn is_recorded(body: &Body) -> bool {
     is_denial(body) || replay::is_lift(body) || matches!(body, Body::AddAdmin(_))
 }
 
@@ -162,7 +162,7 @@ impl Journal {
     }
 
     /// Returns the decisions in one document.
-    pub fn in_document(&self, document: DocumentId) -> impl Iterator<Item = &Decision> {
+    pub(crate) fn in_document(&self, document: DocumentId) -> impl Iterator<Item = &Decision> {
         self.decisions.iter().filter(move |decision| decision.proposal.document() == document)
     }
 

@@ -16,7 +16,11 @@ use crate::report::final_rights::{Awaited, FIRST_BLOCK_TIME};
 
 /// Fetches a tenant's document like [`connect::tenant_document`]. If the tenant was just created, waits until its rights
 /// are final, because most changes need that.
-pub fn settled_document(env: &Env, named: Option<&str>, targets: NodeSelection) -> Result<FetchedTenant, AdminError> {
+pub(crate) fn settled_document(
+    env: &Env,
+    named: Option<&str>,
+    targets: NodeSelection,
+) -> Result<FetchedTenant, AdminError> {
     let mut pause = Duration::from_millis(50);
     loop {
         let read = connect::tenant_document(env, named, targets)?;

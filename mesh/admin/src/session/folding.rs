@@ -21,7 +21,7 @@ const MIN_PART: usize = 256;
 
 /// A document with the statements of several nodes.
 #[derive(Debug)]
-pub struct MergedDocument {
+pub(crate) struct MergedDocument {
     pub document: Document,
     /// The statements in each answer.
     pub returned: Vec<BTreeSet<StatementId>>,
@@ -29,7 +29,7 @@ pub struct MergedDocument {
 
 /// An answer that is not a valid, whole document.
 #[derive(Debug, PartialEq, Eq)]
-pub struct InvalidAnswer {
+pub(crate) struct InvalidAnswer {
     /// Its index among the answers.
     pub index: usize,
     /// The problem.

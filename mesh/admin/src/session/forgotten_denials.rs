@@ -17,7 +17,7 @@ use crate::error::AdminError;
 
 /// The denials that the user signed on this computer.
 #[derive(Debug)]
-pub struct SignedDenials(Option<(PrincipalId, Journal)>);
+pub(crate) struct SignedDenials(Option<(PrincipalId, Journal)>);
 
 impl SignedDenials {
     pub fn read(env: &Env) -> Self {
@@ -37,7 +37,7 @@ impl SignedDenials {
     ///
     /// # Errors
     /// [`excerpts::insufficient`] if nodes lack a signature, because only the document shows whether that matters.
-    pub fn missing_in_tenant(&self, env: &Env, part: &mut PartialTenant) -> Result<Option<String>, AdminError> {
+    pub(crate) fn missing_in_tenant(&self, env: &Env, part: &mut PartialTenant) -> Result<Option<String>, AdminError> {
         if let Some(document) = part.whole_document() {
             return Ok(self.missing_in(env, document));
         }

@@ -37,14 +37,14 @@ const BATCH_SIZE: usize = 64;
 
 impl Members {
     /// Reads the members from the mesh's document. If no node returns it, every node counts as a member.
-    pub fn of_mesh(env: &Env) -> Self {
+    pub(crate) fn of_mesh(env: &Env) -> Self {
         Self::new(env.mesh_state())
     }
 }
 
 /// The signer of new versions, with everything outside the tenant that decides which generations it can use.
 #[derive(Debug)]
-pub struct Sealer {
+pub(crate) struct Sealer {
     pub who: PrincipalId,
     pub members: Members,
     /// The start of the command.
@@ -65,12 +65,12 @@ impl Sealer {
     }
 
     /// Returns true if the signer may open a generation of a keyring.
-    pub fn may_open(&self, tenant: &PartialState, keyring: &KeyringId) -> bool {
+    pub(crate) fn may_open(&self, tenant: &PartialState, keyring: &KeyringId) -> bool {
         tenant.may(&self.who, Role::KeyringMaker, Scope::Keyring(*keyring))
     }
 
     /// Returns a keyring's readiness for this signer, which differs during a halt: see the [module](self).
-    pub fn readiness(&self, tenant: &PartialState, id: &KeyringId, usual: Readiness) -> Readiness {
+    pub(crate) fn readiness(&self, tenant: &PartialState, id: &KeyringId, usual: Readiness) -> Readiness {
         let (Readiness::Awaited(awaited), Some(keyring)) = (&usual, tenant.keyrings().get(id)) else { return usual };
         // Nodes accept an unattested generation only if they know no better one.
         if !self.is_halted(tenant, id) || keyring.current(|_| true).is_some() {
@@ -88,7 +88,7 @@ impl Sealer {
 /// Waits until the keyrings have a generation to seal to, and returns a change set on the tenant's new state. Call this
 /// first, because it drops earlier statements. When the time is over, it returns even if some keyrings have none. It does not
 /// wait for halted keyrings.
-pub fn await_attested<G: BaseState>(
+pub(crate) fn await_attested<G: BaseState>(
     env: &Env,
     mut changes: ChangeSet<G>,
     keyrings: &[KeyringId],
@@ -282,7 +282,11 @@ fn send_generation(
 
 /// Opens a generation in each leased keyring, of one root or of all, that has none with the best protection. Returns the number of
 /// these keyrings.
-pub fn open_missing(env: &Env, mut changes: ChangeSet, root: Option<RootId>) -> Result<(usize, ChangeSet), AdminError> {
+pub(crate) fn open_missing(
+    env: &Env,
+    mut changes: ChangeSet,
+    root: Option<RootId>,
+) -> Result<(usize, ChangeSet), AdminError> {
     let (sealer, tenant) = (Sealer::of(env, &changes), changes.held.tenant());
     let lacking = tenant.keyrings.iter().filter(|(id, keyring)| {
         root.is_none_or(|root| keyring.root == root)

@@ -22,7 +22,7 @@ const CARD_BYTES: usize = 64 * 1024;
 
 /// The file of a drill. Earlier programs ignore the second field.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct DrillFile {
+pub(crate) struct DrillFile {
     #[serde(flatten)]
     pub request: HolderRequest,
     /// The statements from which the present admins follow.
@@ -36,7 +36,7 @@ pub fn read_card(path: &Path) -> Result<HolderCard, AdminError> {
 }
 
 /// Reads a request, with the admins if it is for a drill.
-pub fn read_with_admins(path: &Path) -> Result<DrillFile, AdminError> {
+pub(crate) fn read_with_admins(path: &Path) -> Result<DrillFile, AdminError> {
     read(path, REQUEST_BYTES, "a request to recovery holders")
 }
 
@@ -46,7 +46,7 @@ pub fn read_request(path: &Path) -> Result<HolderRequest, AdminError> {
 }
 
 /// Reads the request to which an admin got answers.
-pub fn read_answered_request(path: &Path) -> Result<HolderRequest, AdminError> {
+pub(crate) fn read_answered_request(path: &Path) -> Result<HolderRequest, AdminError> {
     if matches!(path.try_exists(), Ok(false)) {
         let missing = io::Error::new(io::ErrorKind::NotFound, "it does not exist");
         return Err(AdminError::file(path, "read", missing)
@@ -81,14 +81,14 @@ pub fn draft(path: &Path, content: &impl Serialize) -> Result<AtomicFile, AdminE
 }
 
 /// Verifies the calls in a request for a recovery.
-pub fn verified_calls(path: &Path, request: &HolderRequest) -> Result<Vec<VerifiedCall>, AdminError> {
+pub(crate) fn verified_calls(path: &Path, request: &HolderRequest) -> Result<Vec<VerifiedCall>, AdminError> {
     let HolderTask::Recover { calls, .. } = &request.task else { return Err(other_task(path, "a recovery")) };
     let verified = calls.iter().map(|call| call.verify(request.tenant)).collect::<Result<_, _>>();
     verified.map_err(|error| invalid(path, &error))
 }
 
 /// Returns the error for a request of another task.
-pub fn other_task(path: &Path, expected: &str) -> AdminError {
+pub(crate) fn other_task(path: &Path, expected: &str) -> AdminError {
     AdminError::usage(format!("{} is not a request for {expected}", path.display()))
         .hint("name the right file with --request")
 }

@@ -12,7 +12,7 @@ use crate::text::format::list_words;
 use crate::text::words::holder_names;
 
 /// A set with the statement that named it.
-pub type NamedSet<'t> = (&'t StatementId, &'t RecoverySet);
+pub(crate) type NamedSet<'t> = (&'t StatementId, &'t RecoverySet);
 
 /// Finds a set by its id or a unique start of it. Without one, returns the newest set, if only one needed root has any.
 pub fn find<'t>(tenant: &'t TenantState, text: Option<&str>) -> Result<NamedSet<'t>, AdminError> {
@@ -38,7 +38,10 @@ pub fn find<'t>(tenant: &'t TenantState, text: Option<&str>) -> Result<NamedSet<
 }
 
 /// Returns the set with this id, and its tenant.
-pub fn by_id<'d>(document: &'d Document, set: &StatementId) -> Result<(&'d TenantState, NamedSet<'d>), AdminError> {
+pub(crate) fn by_id<'d>(
+    document: &'d Document,
+    set: &StatementId,
+) -> Result<(&'d TenantState, NamedSet<'d>), AdminError> {
     let found = document.tenant().and_then(|tenant| Some((tenant, tenant.recovery_sets.get_key_value(set)?)));
     found.ok_or_else(|| AdminError::usage(format!("the tenant has no recovery holders {set}")))
 }

@@ -26,7 +26,7 @@ use crate::warning::WarningKind;
 
 /// The tenants of which a command has read a doubted document, each with the reason.
 #[derive(Debug, Default)]
-pub struct Doubts(Mutex<BTreeMap<TenantId, AdminError>>);
+pub(crate) struct Doubts(Mutex<BTreeMap<TenantId, AdminError>>);
 
 impl Doubts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, AdminError>> {
@@ -35,7 +35,7 @@ impl Doubts {
 }
 
 /// Returns an error if this command has read a doubted document of the tenant.
-pub fn ensure_undoubted(env: &Env, tenant: &TenantId) -> Result<(), AdminError> {
+pub(crate) fn ensure_undoubted(env: &Env, tenant: &TenantId) -> Result<(), AdminError> {
     env.doubts.lock().get(tenant).cloned().map_or(Ok(()), Err)
 }
 

@@ -12,7 +12,7 @@ use keymesh_wire::entries::{Entry, Page};
 
 /// The entries in one range of ids, as far as the queried nodes agree.
 #[derive(Debug)]
-pub struct MergedPage<E: Entry> {
+pub(crate) struct MergedPage<E: Entry> {
     entries: BTreeMap<E::Id, E>,
     open: BTreeSet<E::Id>,
     next: Option<E::Id>,
@@ -55,7 +55,7 @@ impl<E: Entry> MergedPage<E> {
 
     /// Resolves the remaining entries by majority among the nodes that return them. Use it only where no agreement is
     /// possible.
-    pub fn resolve_by_majority(&mut self, pages: &[Page<E, E::Id>]) {
+    pub(crate) fn resolve_by_majority(&mut self, pages: &[Page<E, E::Id>]) {
         for id in std::mem::take(&mut self.open) {
             let returned: Vec<&E> =
                 pages.iter().filter_map(|page| page.entries.iter().find(|entry| *entry.id() == id)).collect();
@@ -71,14 +71,14 @@ impl<E: Entry> MergedPage<E> {
     }
 
     /// Returns the entries, and the id after which the next page starts.
-    pub fn into_page(self) -> Page<E, E::Id> {
+    pub(crate) fn into_page(self) -> Page<E, E::Id> {
         Page { entries: self.entries.into_values().collect(), next: self.next }
     }
 }
 
 /// Keeps one node from making a list endless, which it could because the page that ends first sets the range.
 #[derive(Debug)]
-pub struct Pace {
+pub(crate) struct Pace {
     /// Time left for pages that a node ends much earlier than others.
     spare: Duration,
 }
@@ -89,7 +89,7 @@ impl Pace {
     }
 
     /// Returns the position of a node that stalls the list. `pages` answer one query, which `took` this long.
-    pub fn stalling<E: Entry>(
+    pub(crate) fn stalling<E: Entry>(
         &mut self,
         pages: &[Page<E, E::Id>],
         after: Option<&E::Id>,
@@ -112,12 +112,12 @@ impl Pace {
 }
 
 /// Returns the answer that occurs most often. Of several such answers, returns the first.
-pub fn most_common<T: PartialEq>(answers: &[T]) -> Option<&T> {
+pub(crate) fn most_common<T: PartialEq>(answers: &[T]) -> Option<&T> {
     answers.iter().rev().max_by_key(|one| answers.iter().filter(|other| other == one).count())
 }
 
 /// Returns the positions of answers that differ from the [`most_common`] one.
-pub fn dissenters<T: PartialEq>(answers: &[T]) -> Vec<usize> {
+pub(crate) fn dissenters<T: PartialEq>(answers: &[T]) -> Vec<usize> {
     let majority = most_common(answers);
     (0..answers.len()).filter(|place| Some(&answers[*place]) != majority).collect()
 }

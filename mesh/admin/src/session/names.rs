@@ -97,7 +97,7 @@ pub fn ensure_endorsements(endorsements: u8, people: usize) -> Result<(), AdminE
 }
 
 /// Splits the path of something new into its parent, which must exist, and its name.
-pub fn new_path(path: &str) -> Result<(&str, String), AdminError> {
+pub(crate) fn new_path(path: &str) -> Result<(&str, String), AdminError> {
     let (parent, name) = parent_and_name(path)?;
     Ok((parent, new_name(name)?))
 }
@@ -160,7 +160,7 @@ pub fn statement(text: &str, candidates: &BTreeSet<StatementId>) -> Result<State
 }
 
 /// Returns true if `text` is an id, or a prefix at least as long as in lists.
-pub fn is_id_prefix(id: &str, prefix: &str, text: &str) -> bool {
+pub(crate) fn is_id_prefix(id: &str, prefix: &str, text: &str) -> bool {
     begins_with(id, prefix, text, MIN_ID_DIGITS)
 }
 
@@ -323,7 +323,7 @@ pub fn namespace(tenant: &PartialState, text: &str) -> Result<NamespaceId, Admin
 }
 
 /// Finds a namespace by its whole path or its id, such as the parent in a path.
-pub fn namespace_at(tenant: &PartialState, text: &str) -> Result<NamespaceId, AdminError> {
+pub(crate) fn namespace_at(tenant: &PartialState, text: &str) -> Result<NamespaceId, AdminError> {
     let hint = "see `keymesh namespace list`, or create one with `keymesh namespace create`";
     let missing = || not_found("namespace", tenant, text, hint);
     let known = tenant.namespaces().keys().copied();
@@ -399,7 +399,7 @@ fn scope_at(tenant: &PartialState, text: &str) -> Result<Scope, AdminError> {
 }
 
 /// Splits a path into its parent and its last component.
-pub fn parent_and_name(path: &str) -> Result<(&str, &str), AdminError> {
+pub(crate) fn parent_and_name(path: &str) -> Result<(&str, &str), AdminError> {
     let parts = path.rsplit_once('/').filter(|(parent, name)| !parent.is_empty() && !name.is_empty());
     parts.ok_or_else(|| {
         AdminError::usage(format!("`{path}` is not a complete path"))
@@ -408,7 +408,7 @@ pub fn parent_and_name(path: &str) -> Result<(&str, &str), AdminError> {
 }
 
 /// Finds a node on which a tenant is placed, by its name in the mesh, its id, or a prefix of the id.
-pub fn placed_node(tenant: &TenantState, names: &Names, text: &str) -> Result<NodeId, AdminError> {
+pub(crate) fn placed_node(tenant: &TenantState, names: &Names, text: &str) -> Result<NodeId, AdminError> {
     node_among(tenant.nodes.keys().copied().collect(), tenant, names, text)
 }
 

@@ -11,7 +11,7 @@ use super::connect;
 use super::env::Env;
 
 /// Returns the levels of all nodes that answer.
-pub fn node_levels(env: &Env) -> BTreeMap<NodeId, Level> {
+pub(crate) fn node_levels(env: &Env) -> BTreeMap<NodeId, Level> {
     let doors = match env.mesh_document() {
         Ok(held) => connect::every_door(env, &held.document),
         Err(_) => env.doors(),

@@ -18,7 +18,7 @@ use crate::text::ids::short;
 use crate::text::natural_order::natural_key;
 
 /// Queries every known node for its status.
-pub fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), AdminError> {
+pub(crate) fn query_nodes(env: &Env) -> Result<(Option<&FetchedDocument>, Vec<NodeReport>), AdminError> {
     let mesh_id = env.mesh()?;
     let mesh = env.mesh_document().ok();
     let doors = mesh.map_or_else(|| env.doors(), |held| connect::all_doors(env, &held.document));

@@ -179,7 +179,7 @@ impl PartialTenant {
     ///
     /// # Errors
     /// [`ErrorKind::Hidden`].
-    pub fn ensure_reader(&self, what: &'static str) -> Result<(), AdminError> {
+    pub(crate) fn ensure_reader(&self, what: &'static str) -> Result<(), AdminError> {
         match self.is_reader {
             true => Ok(()),
             false => Err(AdminError::new(ErrorKind::Hidden, format!("{what}: {}", readers(self.tenant())))),
@@ -187,12 +187,12 @@ impl PartialTenant {
     }
 
     /// Returns true if the signer's roles show the whole tenant, so that an empty list means that there is nothing.
-    pub fn shows_everything(&self) -> bool {
+    pub(crate) fn shows_everything(&self) -> bool {
         self.is_reader
     }
 
     /// Prints a note if the signer's roles may hide entries of a list.
-    pub fn warn_hidden(&self, env: &Env, entries: &str) {
+    pub(crate) fn warn_hidden(&self, env: &Env, entries: &str) {
         if !self.is_reader {
             env.warn(WarningKind::Hidden, format!("your roles may hide {entries}: {}", readers(self.tenant())));
         }
@@ -219,7 +219,7 @@ impl PartialTenant {
     }
 
     /// Returns true if a statement of this kind waits for admins or for a block.
-    pub fn has_pending(&self, kind: &str) -> bool {
+    pub(crate) fn has_pending(&self, kind: &str) -> bool {
         match &self.source {
             Source::Quorum(quorum) => quorum.overview().pending.iter().any(|proposal| proposal.kind == kind),
             Source::Whole(held) => held.tenant().pending.iter().any(|proposal| proposal.kind == kind),
@@ -248,7 +248,7 @@ impl PartialTenant {
     }
 
     /// Reads the tenant again, to see what has changed since. Keys that were loaded stay as they were.
-    pub fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
+    pub(crate) fn reread(&mut self, env: &Env) -> Result<(), AdminError> {
         (self.parents, self.has_fixed_parents, self.late_kinds) = (None, false, None);
         match &mut self.source {
             Source::Quorum(quorum) => {
@@ -355,7 +355,7 @@ impl PartialTenant {
     }
 
     /// Loads the keys that a path or id can stand for. Returns the keyring in the path.
-    pub fn load_meant(&mut self, text: &str) -> Result<Option<KeyringId>, AdminError> {
+    pub(crate) fn load_meant(&mut self, text: &str) -> Result<Option<KeyringId>, AdminError> {
         if let Some(id) = names::id_prefix(text, KeyId::PREFIX) {
             self.load(&KeyQuery { id: Some(id), ..KeyQuery::default() })?;
         }
@@ -380,12 +380,12 @@ impl PartialTenant {
     }
 
     /// Loads the keys with this name in a keyring; several, if it is ambiguous.
-    pub fn load_named(&mut self, keyring: KeyringId, name: &str) -> Result<(), AdminError> {
+    pub(crate) fn load_named(&mut self, keyring: KeyringId, name: &str) -> Result<(), AdminError> {
         self.load(&KeyQuery { keyring: Some(keyring), name: Some(name.to_owned()), ..KeyQuery::default() })
     }
 
     /// Loads what shows whether a key belongs to a client of gateways: its attributes, and the clients.
-    pub fn load_owner(&mut self, id: &KeyId) -> Result<(), AdminError> {
+    pub(crate) fn load_owner(&mut self, id: &KeyId) -> Result<(), AdminError> {
         let tenant = self.tenant();
         let keyring = tenant.loaded_keys().get(id).and_then(|key| tenant.keyrings().get(&key.keyring));
         if !tenant.is_at_level_3() || !keyring.is_some_and(|keyring| keyring.class == CustodyClass::Quorum) {
@@ -402,7 +402,7 @@ impl PartialTenant {
     }
 
     /// Loads the keys of one keyring, or all keys.
-    pub fn load_keys(&mut self, keyring: Option<KeyringId>) -> Result<(), AdminError> {
+    pub(crate) fn load_keys(&mut self, keyring: Option<KeyringId>) -> Result<(), AdminError> {
         self.load(&KeyQuery { keyring, ..KeyQuery::default() })
     }
 
@@ -457,7 +457,7 @@ impl PartialTenant {
     }
 
     /// Loads the clients of gateways.
-    pub fn load_clients(&mut self) -> Result<(), AdminError> {
+    pub(crate) fn load_clients(&mut self) -> Result<(), AdminError> {
         if let Source::Quorum(quorum) = &mut self.source {
             let clients = quorum.clients()?;
             if let Some(state) = self.parts_mut() {
@@ -492,7 +492,7 @@ impl PartialTenant {
     }
 
     /// Returns the facts that custodians verified about an agent's machine. Approvers may read these, too.
-    pub fn facts_of(&mut self, agent: &PrincipalId) -> Result<Vec<InstanceFacts>, AdminError> {
+    pub(crate) fn facts_of(&mut self, agent: &PrincipalId) -> Result<Vec<InstanceFacts>, AdminError> {
         let (instances, _) =
             self.read_instances(&InstanceQuery { agent: Some(agent.to_string()), ..InstanceQuery::default() })?;
         let claims = instances.into_iter().flat_map(|instance| instance.claims);
@@ -549,7 +549,7 @@ impl PartialTenant {
     }
 
     /// Prints a note if custodians did not agree on all entries of a list.
-    pub fn warn_disagreement(&self, env: &Env) {
+    pub(crate) fn warn_disagreement(&self, env: &Env) {
         if let Source::Quorum(quorum) = &self.source
             && quorum.disagreements() > 0
         {

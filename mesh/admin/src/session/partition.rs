@@ -29,7 +29,7 @@ const GOSSIP_PAUSES: [Duration; 3] =
 
 /// The statements and ciphertexts that each door needs from the other sides.
 #[derive(Debug, Default)]
-pub struct OtherSides {
+pub(crate) struct OtherSides {
     statements: BTreeMap<SocketAddr, Vec<Vec<u8>>>,
     blobs: Vec<Vec<u8>>,
     /// True if a node did not get a change because it refused these statements, such as a key that exceeds a quota.
@@ -58,7 +58,7 @@ impl OtherSides {
     /// Sends a door what it needs from the other sides, and then a change. Returns the node that accepted the change.
     ///
     /// The two go in separate requests, because a node looks for conflicts only in a request with one author's grants.
-    pub fn deliver_to(
+    pub(crate) fn deliver_to(
         &self,
         env: &Env,
         door: &Door,
@@ -89,7 +89,7 @@ impl OtherSides {
     }
 
     /// Adds advice to the error of a change that no node accepted, if that is because of the other sides.
-    pub fn advise(&self, error: AdminError) -> AdminError {
+    pub(crate) fn advise(&self, error: AdminError) -> AdminError {
         if !self.was_refused.load(Ordering::Relaxed) {
             return error;
         }
@@ -112,7 +112,7 @@ pub fn behind(doors: &[Door], delivery: &Delivery) -> Vec<Door> {
 }
 
 /// Repeats `send` for a second, while doors are [`behind`].
-pub fn wait_for_gossip(
+pub(crate) fn wait_for_gossip(
     env: &Env,
     doors: &[Door],
     delivery: &mut Delivery,

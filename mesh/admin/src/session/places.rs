@@ -50,7 +50,7 @@ impl Place {
     }
 
     /// Returns the pending proposals that people should see.
-    pub fn listed(&self) -> impl Iterator<Item = Proposal<'_>> {
+    pub(crate) fn listed(&self) -> impl Iterator<Item = Proposal<'_>> {
         let withdrawn = abandoned_restores::withdrawn(self.document());
         self.proposals().filter(move |one| !withdrawn.contains(&one.id()))
     }
@@ -79,7 +79,7 @@ impl Places {
     }
 
     /// Like [`Places::read`], without the tenants for which `is_read` returns true, because it has read them in another way.
-    pub fn read_unless(env: &Env, is_read: impl FnMut(&TenantId) -> bool) -> Result<Self, AdminError> {
+    pub(crate) fn read_unless(env: &Env, is_read: impl FnMut(&TenantId) -> bool) -> Result<Self, AdminError> {
         Self::read_some(env, env.tenant_flag().map(|_| tenant_lookup::tenant_id(env, None)).transpose()?, is_read)
     }
 
@@ -87,7 +87,7 @@ impl Places {
     ///
     /// # Errors
     /// If the key has no rights in any document that could be read.
-    pub fn read_all(env: &Env) -> Result<Self, AdminError> {
+    pub(crate) fn read_all(env: &Env) -> Result<Self, AdminError> {
         Self::read_some(env, None, |_| false)
     }
 

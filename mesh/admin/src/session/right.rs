@@ -18,13 +18,12 @@ use crate::error::{AdminError, ErrorKind};
 use crate::text::format::{exact, list_words};
 use crate::text::names::{Names, scope_path};
 
-/// Roles that only admins assign while a node of the tenant may run an earlier version. These versions count approvals
-/// by key, so a delegator could approve twice, and they accept a second launcher under a name that policies trust.
-pub const FROM_ADMINS: [Role; 2] = [Role::Approver, Role::Launcher];
+/// Roles that only admins assign. Otherwise, a delegator could appoint the approvers and launchers that policies trust.
+pub(crate) const FROM_ADMINS: [Role; 2] = [Role::Approver, Role::Launcher];
 
 /// The right that a statement needs.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Right {
+pub(crate) enum Right {
     /// Being an admin of the tenant.
     Admin,
     /// All of these roles in a scope. Admins have them implicitly.
@@ -182,7 +181,7 @@ pub fn explained(env: &Env, error: AdminError) -> AdminError {
 }
 
 /// `role key-maker`, or `roles key-maker and delegator`.
-pub fn role_words(roles: &[Role]) -> String {
+pub(crate) fn role_words(roles: &[Role]) -> String {
     let names: Vec<String> = roles.iter().map(ToString::to_string).collect();
     format!("{} {}", if roles.len() == 1 { "role" } else { "roles" }, list_words(&names))
 }

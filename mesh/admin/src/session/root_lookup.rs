@@ -15,7 +15,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 
 /// Finds a live root by its id or a unique prefix of at least four digits.
-pub fn by_id<'t>(tenant: &'t PartialState, text: &str, names: &Names) -> Result<&'t Root, AdminError> {
+pub(crate) fn by_id<'t>(tenant: &'t PartialState, text: &str, names: &Names) -> Result<&'t Root, AdminError> {
     let digits = text.strip_prefix("root_").unwrap_or(text);
     let fits = |root: &&Root| digits.len() >= 4 && root.id.to_string().starts_with(&format!("root_{digits}"));
     let found: Vec<&Root> = tenant.live_roots().filter(fits).collect();
@@ -46,7 +46,7 @@ pub fn only<'t>(tenant: &'t TenantState, names: &Names) -> Result<&'t Root, Admi
 
 /// Returns the root for a new keyring: the only live one, or the one that all existing keyrings use. Replaced roots get no
 /// new keyrings.
-pub fn for_new_keyring<'t>(tenant: &'t PartialState, names: &Names) -> Result<&'t Root, AdminError> {
+pub(crate) fn for_new_keyring<'t>(tenant: &'t PartialState, names: &Names) -> Result<&'t Root, AdminError> {
     let live: Vec<&Root> = tenant.live_roots().filter(|root| root.replaced_by.is_none()).collect();
     if live.is_empty() {
         return Err(AdminError::no_root(tenant.name()));
@@ -74,7 +74,7 @@ fn listed(tenant: &PartialState, names: &Names) -> String {
 }
 
 /// Returns a note for admins who propose a root while another one is live.
-pub fn live_roots_note(tenant: &TenantState) -> Option<String> {
+pub(crate) fn live_roots_note(tenant: &TenantState) -> Option<String> {
     let live: Vec<String> = tenant.live_roots().map(|root| short(&root.id)).collect();
     let (stays, them, first) = match live.as_slice() {
         [] => return None,

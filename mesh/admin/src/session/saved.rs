@@ -16,7 +16,7 @@ pub fn remember_card(env: &mut Env, card: &keymesh_wire::body::NodeCard) {
 }
 
 /// Describes how many nodes the context has.
-pub fn saved_nodes(env: &Env) -> String {
+pub(crate) fn saved_nodes(env: &Env) -> String {
     format!("{} saved in {}", count(env.context.nodes.len(), "node"), context_text(env))
 }
 

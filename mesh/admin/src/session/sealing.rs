@@ -178,7 +178,7 @@ fn warn_of_lost_custodians(env: &Env, tenant: &PartialState, root: &RootId) {
 }
 
 /// Returns the error for a keyring of which no generation accepts new versions.
-pub fn no_generation(keyring: &str) -> AdminError {
+pub(crate) fn no_generation(keyring: &str) -> AdminError {
     let what = format!(
         "no generation of {keyring} accepts new key versions, because a reader was expelled, a lessee reported a false \
          public key, or the root was replaced (`keymesh keyring show`)"

@@ -20,7 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The statements of a change, each with the stage that it has to reach.
 #[derive(Debug)]
-pub struct AwaitedChange {
+pub(crate) struct AwaitedChange {
     pub document: DocumentId,
     pub statements: Vec<(StatementId, Stage)>,
 }

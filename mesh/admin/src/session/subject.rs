@@ -38,7 +38,7 @@ impl<T> Named<T> {
     ///
     /// # Errors
     /// [`ErrorKind::Hidden`].
-    pub fn ensure_not_hidden(&self, part: &PartialTenant) -> Result<(), AdminError> {
+    pub(crate) fn ensure_not_hidden(&self, part: &PartialTenant) -> Result<(), AdminError> {
         if self.is_known() { Ok(()) } else { part.ensure_reader("your roles show no such machine") }
     }
 }
@@ -155,7 +155,7 @@ pub fn aws_account<'a>(instances: impl Iterator<Item = &'a str>) -> &'a str {
 
 /// Returns true if evidence can contain this id. For AWS, it consists of `aws:`, an account of twelve digits, and a
 /// machine's id.
-pub fn is_full_id(text: &str) -> bool {
+pub(crate) fn is_full_id(text: &str) -> bool {
     let parts: Vec<&str> = text.split(':').collect();
     match parts.as_slice() {
         ["aws", account, machine] => {
@@ -221,7 +221,7 @@ fn claimed_by(part: &mut PartialTenant, agent: String) -> Result<Vec<InstanceEnt
 }
 
 /// Returns the name of a machine as ids spell it.
-pub fn normalised(text: &str) -> String {
+pub(crate) fn normalised(text: &str) -> String {
     let lower = trim_copied(text).trim_end_matches('…').to_lowercase();
     instance_of_link(&lower).unwrap_or(lower)
 }

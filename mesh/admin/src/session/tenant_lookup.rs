@@ -198,7 +198,7 @@ fn described(document: &Document, tenant: &TenantState) -> String {
 }
 
 /// Adds the other tenants with the same name to the error that the nodes do not show the one in the context.
-pub fn with_namesakes(env: &Env, named: Option<&str>, tenant: TenantId, error: AdminError) -> AdminError {
+pub(crate) fn with_namesakes(env: &Env, named: Option<&str>, tenant: TenantId, error: AdminError) -> AdminError {
     let name = named.or(env.tenant_flag()).filter(|name| is_hidden(&error) && env.context.tenants.contains_key(*name));
     let others = name.map(|name| namesakes(env, name)).unwrap_or_default();
     let others: Vec<String> = others.iter().filter(|other| **other != tenant).map(ToString::to_string).collect();
@@ -211,7 +211,7 @@ pub fn with_namesakes(env: &Env, named: Option<&str>, tenant: TenantId, error: A
 }
 
 /// Returns the tenants that already have this name, according to the nodes and the context.
-pub fn namesakes(env: &Env, name: &str) -> BTreeSet<TenantId> {
+pub(crate) fn namesakes(env: &Env, name: &str) -> BTreeSet<TenantId> {
     let remembered = env.context.tenants.get(name).copied();
     called(env, name).unwrap_or_default().into_iter().chain(remembered).collect()
 }

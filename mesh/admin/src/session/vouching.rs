@@ -3,6 +3,6 @@
 use keymesh_wire::quorum::Quorum;
 
 /// Returns f + 1 for this number of nodes. One node is enough only if there is no other.
-pub fn nodes_to_vouch(nodes: usize) -> usize {
+pub(crate) fn nodes_to_vouch(nodes: usize) -> usize {
     Quorum::of_voters(nodes).to_acknowledge()
 }

@@ -67,7 +67,7 @@ pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
 }
 
 /// Returns an error if a proposal displaces a node that the tenant needs. It may not have needed it when that was proposed.
-pub fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), AdminError> {
+pub(crate) fn ensure_endorsable(env: &Env, document: &Document, proposal: &StatementId) -> Result<(), AdminError> {
     let body = document.graph().get(proposal).and_then(|statement| statement.body());
     let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
     let names = principal_names(env, tenant);

@@ -9,7 +9,11 @@ use crate::session::env::Env;
 
 /// Sends statements that place nodes. Nodes that hold the tenant's data forward it to the new ones. A node of an
 /// earlier version accepts the data only from a command that runs after its placement took effect.
-pub fn send_placements(env: &Env, mut changes: ChangeSet, cards: &[NodeCard]) -> Result<SubmitReport, AdminError> {
+pub(crate) fn send_placements(
+    env: &Env,
+    mut changes: ChangeSet,
+    cards: &[NodeCard],
+) -> Result<SubmitReport, AdminError> {
     let placed: Vec<&NodeCard> =
         cards.iter().filter(|card| changes.held.tenant().nodes.contains_key(&card.node)).collect();
     if placed.is_empty() {

@@ -33,7 +33,7 @@ pub fn version(number: u8) -> WrappedVersion {
 }
 
 /// Creates a key, whose id follows from the first letter of its name.
-pub fn new_key(keyring: KeyringId, name: &str) -> Body {
+pub(crate) fn new_key(keyring: KeyringId, name: &str) -> Body {
     let letter = name.bytes().next().unwrap_or_default();
     let nonce = Nonce::from_bytes([letter; 16]);
     Body::CreateKey(NewKey { nonce, keyring, name: name.to_owned(), version: version(letter), owner: None })
@@ -61,7 +61,7 @@ impl TestDocument {
     }
 
     /// Like [`TestDocument::tenant`], in this mesh.
-    pub fn tenant_in(mesh: MeshId, endorsements: u8) -> Self {
+    pub(crate) fn tenant_in(mesh: MeshId, endorsements: u8) -> Self {
         let node = key_of("n1").principal();
         let (zone, provider) = ("aws/a".into(), "aws".into());
         Self::begin(&Body::TenantGenesis(TenantGenesis {
@@ -95,7 +95,7 @@ impl TestDocument {
     }
 
     /// Signs a statement whose author has seen only these and their ancestors.
-    pub fn sign_after(&mut self, name: &str, parents: &[StatementId], body: &Body) -> StatementId {
+    pub(crate) fn sign_after(&mut self, name: &str, parents: &[StatementId], body: &Body) -> StatementId {
         self.sign_with(name, parents, WallTime(1), body)
     }
 
@@ -110,11 +110,11 @@ impl TestDocument {
     }
 
     /// Lets the tenant's node make a block with all statements. The first one raises the level.
-    pub fn make_block(&mut self) {
+    pub(crate) fn make_block(&mut self) {
         self.make_block_at(1);
     }
 
-    pub fn make_block_at(&mut self, time: u64) {
+    pub(crate) fn make_block_at(&mut self, time: u64) {
         let number = self.document.blocks().number() + 1;
         let act = match number {
             1 => BlockMessage::Raise { ballot: 0, level: LEVEL },
@@ -146,7 +146,7 @@ impl TestDocument {
     }
 
     /// Returns the id of a key that was created with [`new_key`].
-    pub fn id_of_key(&self, author: &str, name: &str) -> KeyId {
+    pub(crate) fn id_of_key(&self, author: &str, name: &str) -> KeyId {
         let nonce = Nonce::from_bytes([name.bytes().next().unwrap_or_default(); 16]);
         key_id(&self.document.id(), &key_of(author).principal(), &nonce)
     }

@@ -49,7 +49,7 @@ fn write_if_missing(path: &Path, current: &str) {
 }
 
 /// Asserts that the summary of a report fits on one screen.
-pub fn assert_fits_on_a_screen(report: &impl Render) {
+pub(crate) fn assert_fits_on_a_screen(report: &impl Render) {
     let text = summary(report);
     let lines: usize = text.lines().map(|line| line.chars().count().div_ceil(COLUMNS).max(1)).sum();
     assert!(lines < LINES, "{lines} lines and a prompt:\n{text}");

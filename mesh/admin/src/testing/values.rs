@@ -4,7 +4,7 @@ use keymesh_wire::body::{InstanceFacts, NodeCard};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::WallTime;
 
-pub const NOW: WallTime = WallTime(1_790_000_000_000);
+pub(crate) const NOW: WallTime = WallTime(1_790_000_000_000);
 
 pub fn before(minutes: u64) -> WallTime {
     WallTime(NOW.0 - minutes * 60_000)
@@ -29,7 +29,7 @@ pub fn facts(instance: &str) -> InstanceFacts {
 }
 
 /// Returns the card of the node n1, n2, …
-pub fn node_card(number: u8) -> NodeCard {
+pub(crate) fn node_card(number: u8) -> NodeCard {
     NodeCard {
         node: NodeId::from_bytes([number; 32]),
         sealing: [number; 32],

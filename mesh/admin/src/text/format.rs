@@ -47,7 +47,7 @@ pub fn abridged(names: &[String]) -> String {
 }
 
 /// Indents each line that is not empty by two spaces.
-pub fn indent(text: &str) -> String {
+pub(crate) fn indent(text: &str) -> String {
     text.lines()
         .map(|line| if line.is_empty() { String::new() } else { format!("  {line}") })
         .collect::<Vec<_>>()

@@ -1,7 +1,8 @@
 //! Ids that are short enough to read and type.
 
 use keymesh_advisor::words::digits;
-pub use keymesh_advisor::words::{MIN_ID_DIGITS, short, shorten_ids};
+pub use keymesh_advisor::words::short;
+pub(crate) use keymesh_advisor::words::{MIN_ID_DIGITS, shorten_ids};
 
 /// The length of the ids in one list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +18,7 @@ impl Ids {
     }
 
     /// Returns the shortest format in which each of these ids is unique.
-    pub fn unique<I: ToString>(ids: impl IntoIterator<Item = I>) -> Self {
+    pub(crate) fn unique<I: ToString>(ids: impl IntoIterator<Item = I>) -> Self {
         let mut ids: Vec<String> = ids.into_iter().map(|id| digits(&id.to_string()).to_owned()).collect();
         ids.sort_unstable();
         ids.dedup();

@@ -5,7 +5,7 @@
 pub mod format;
 pub mod ids;
 pub mod names;
-pub mod one_of;
+pub(crate) mod one_of;
 pub mod page;
 pub mod period;
 pub mod table;
@@ -13,7 +13,7 @@ pub mod time;
 pub mod view;
 pub mod words;
 
-pub use keymesh_advisor::natural_order;
+pub(crate) use keymesh_advisor::natural_order;
 use serde::Serialize;
 
 use view::View;

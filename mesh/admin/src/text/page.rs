@@ -56,12 +56,12 @@ pub struct PageRequest {
 
 impl PageRequest {
     /// Returns true if neither flag is set.
-    pub fn is_all(&self) -> bool {
+    pub(crate) fn is_all(&self) -> bool {
         self.limit.is_none() && self.after.is_none()
     }
 
     /// Returns the maximum number of entries, in the form of a query's field. Without `--limit`, this is `usize::MAX`.
-    pub fn limit(&self) -> Option<usize> {
+    pub(crate) fn limit(&self) -> Option<usize> {
         Some(self.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX)))
     }
 
@@ -75,7 +75,7 @@ impl PageRequest {
     }
 
     /// Returns the place of this page, after which `next` follows, if anything does.
-    pub fn followed_by(&self, next: Option<&impl Display>) -> NextPage {
+    pub(crate) fn followed_by(&self, next: Option<&impl Display>) -> NextPage {
         NextPage { limit: self.limit, is_later: self.after.is_some(), next: next.map(ToString::to_string) }
     }
 }

@@ -65,7 +65,7 @@ impl Period {
     ///
     /// # Errors
     /// `ErrorKind::Usage` for an empty period.
-    pub fn bounds(&self, now: WallTime) -> Result<(Option<WallTime>, Option<WallTime>), AdminError> {
+    pub(crate) fn bounds(&self, now: WallTime) -> Result<(Option<WallTime>, Option<WallTime>), AdminError> {
         let (since, until) = (self.since.map(|since| since.before(now)), self.until.map(|until| until.before(now)));
         if let (Some(since), Some(until)) = (since, until)
             && since >= until
@@ -77,7 +77,7 @@ impl Period {
     }
 
     /// Like [`Period::bounds`]. Without `--since`, the period has this length.
-    pub fn bounds_or(&self, length: Millis, now: WallTime) -> Result<(WallTime, Option<WallTime>), AdminError> {
+    pub(crate) fn bounds_or(&self, length: Millis, now: WallTime) -> Result<(WallTime, Option<WallTime>), AdminError> {
         let (since, until) = self.bounds(now)?;
         let end = until.unwrap_or(now);
         Ok((since.unwrap_or(WallTime(end.0.saturating_sub(length.0))), until))

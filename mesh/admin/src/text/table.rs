@@ -29,7 +29,7 @@ pub fn cell(value: Option<impl ToString>) -> String {
 }
 
 /// Formats a list for a cell: `-` if it is empty.
-pub fn list_cell(values: &[String]) -> String {
+pub(crate) fn list_cell(values: &[String]) -> String {
     joined(values, ", ", "-")
 }
 
@@ -39,7 +39,7 @@ impl Table {
     }
 
     /// Creates a table with a variable number of columns.
-    pub fn with_titles(titles: Vec<String>) -> Self {
+    pub(crate) fn with_titles(titles: Vec<String>) -> Self {
         Self { rows: vec![titles] }
     }
 

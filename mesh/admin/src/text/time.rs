@@ -21,7 +21,7 @@ pub fn parse_age(text: &str) -> Result<Millis, String> {
 
 /// The difference between another clock and this machine's, in milliseconds; positive if the other clock is ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Offset(pub i64);
+pub(crate) struct Offset(pub i64);
 
 impl Offset {
     /// Compares two clocks that were read at the same time.
@@ -42,7 +42,7 @@ pub fn distance(now: WallTime, then: WallTime) -> String {
 }
 
 /// Serialises a time as [`moment`] formats it.
-pub fn as_moment<S: Serializer>(wall: &WallTime, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn as_moment<S: Serializer>(wall: &WallTime, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&moment(*wall))
 }
 

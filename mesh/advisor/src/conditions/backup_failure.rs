@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// A failed request to a destination. It contains no names, so every client may see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackupFailure {
     pub cause: FailureCause,
     /// The HTTP status of the answer.
@@ -17,7 +16,6 @@ pub struct BackupFailure {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum FailureCause {
     UnreadableFile,
     MalformedCredentials,

@@ -21,7 +21,6 @@ const IN_FLIGHT: Millis = Millis::seconds(60);
 
 /// A node's continuous backup at one destination. It does not name the destination, because every client can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackupProgress {
     /// The time up to which the destination has everything that the node stored. Absent until it has a complete base.
     pub reach: Option<WallTime>,

@@ -20,27 +20,20 @@ pub const ONLY_IN_MEMORY: [&str; 2] = ["lost-store", "lost-share-files"];
 pub const TOO_FEW_CUSTODIANS: &str = "too-few-custodians";
 pub const NO_LEASE: &str = "no-lease";
 pub const NO_HARDWARE_TERM: &str = "no-hardware-term";
-pub const SUSPENDED_CUSTODY: &str = "suspended-custody";
-#[doc(hidden)]
+pub(crate) const SUSPENDED_CUSTODY: &str = "suspended-custody";
 pub const LOST_ROOT: &str = "lost-root";
 pub(super) const LOST_VERSIONS: &str = "lost-versions";
-pub const NO_LESSEE: &str = "no-lessee";
-#[doc(hidden)]
+pub(crate) const NO_LESSEE: &str = "no-lessee";
 pub const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
 pub(super) const OLDER_MESH_RULES: &str = "older-mesh-rules";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
 pub const LOCKED_OUT: &str = "locked-out-machines";
 pub const NO_ROOT: &str = "no-root";
-#[doc(hidden)]
 pub const LOST_REDUNDANCY: &str = "lost-redundancy";
-#[doc(hidden)]
 pub const WAITING_DISKS: &str = "waiting-disks";
-#[doc(hidden)]
 pub const UNFORMATTED_DISKS: &str = "unformatted-disks";
-#[doc(hidden)]
 pub const KEYS_WITHOUT_BACKUP: &str = "keys-without-backup";
-#[doc(hidden)]
 pub const MISSING_CIPHERTEXTS: &str = "missing-ciphertexts";
 
 /// The codes of the conditions that `/healthz` showed at level 3. This list never grows.

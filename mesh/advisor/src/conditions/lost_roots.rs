@@ -9,13 +9,11 @@ use keymesh_wire::ids::RootId;
 use super::Surroundings;
 use super::tenant::some_of;
 
-#[doc(hidden)]
 pub fn is_lost(tenant: &TenantState, root: &RootId) -> bool {
     tenant.roots.get(root).is_some_and(|root| tenant.root_state(root, |_| false) == RootState::Lost)
 }
 
 /// Returns true if a root is lost, and the admins have given up its versions.
-#[doc(hidden)]
 pub fn is_given_up(tenant: &TenantState, root: &RootId) -> bool {
     tenant.roots.get(root).is_some_and(|root| root.retired && root.ends_versions)
         && is_lost(tenant, root)

@@ -12,7 +12,6 @@ use crate::policy::review::Finding;
 /// A consequence of a decision that admins may not expect. Scopes, keys and clients are named by their paths.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Warning {
     /// A new policy looks like a mistake.
     PolicyMistake {
@@ -174,7 +173,6 @@ pub enum Warning {
 /// The worst result of a proposal that does not build on a decision in effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Harm {
     NoEffect,
     ClosesFleet,
@@ -184,7 +182,6 @@ pub enum Harm {
 
 impl Warning {
     /// Returns true if the decision may do something else than it says, so that a person at a terminal has to confirm it.
-    #[doc(hidden)]
     pub fn needs_consent(&self) -> bool {
         matches!(
             self,

@@ -25,7 +25,8 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::quorum::Quorum;
 use serde::Serialize;
 
-pub use answers::{AnswerError, Answers, FailureDomain, Hardware};
+pub(crate) use answers::FailureDomain;
+pub use answers::{AnswerError, Answers, Hardware};
 pub use comparison::LayoutChange;
 pub use existing::committee_among;
 pub use failures::{BreakingPoint, Failure, Operation, Tolerance};

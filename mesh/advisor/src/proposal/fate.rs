@@ -48,7 +48,6 @@ pub enum Fate {
 /// The reason why no one should endorse a waiting proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(tag = "reason", rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Outdated {
     /// Its author had not seen the effect of a decision about the same object.
     Changed {
@@ -75,7 +74,6 @@ pub enum Outdated {
 /// The reason why a proposal no longer waits, although it never took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(tag = "reason", rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Closed {
     Withdrawn,
     /// Another decision about one of its objects came first.

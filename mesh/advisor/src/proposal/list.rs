@@ -107,7 +107,7 @@ pub fn abandonment(change: &StatementId) -> Body {
 }
 
 /// Returns the change that a step [marks](abandonment).
-pub fn marked_change(document: &Document, step: &Body) -> Option<StatementId> {
+pub(crate) fn marked_change(document: &Document, step: &Body) -> Option<StatementId> {
     let Body::DistrustEvidence(hash) = step else { return None };
     let id = StatementId::from_bytes(*hash.as_bytes());
     matches!(document.graph().get(&id)?.body()?, Body::ProposeChange(_)).then_some(id)

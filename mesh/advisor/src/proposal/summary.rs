@@ -229,7 +229,7 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             format!("require {} for guarded changes", count(usize::from(*number), "admin"))
         }
         Body::AdoptLevel(level) => {
-            format!("adopt the rules of level {level}, with which earlier versions stop working")
+            format!("adopt the rules of level {level}")
         }
         Body::BeginHistory(new) => format!("accept the machine of agent {} with a new history", new.agent),
         Body::Lift(targets) => {

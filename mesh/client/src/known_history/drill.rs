@@ -14,7 +14,6 @@ use crate::mutant::{self, Mutant};
 
 /// The reason why a holder keeps its list of admins.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum DrillError {
     #[error("the request has no valid proof of the admins: {0}")]
     Invalid(#[from] CommitteeProofError),

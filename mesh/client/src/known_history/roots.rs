@@ -16,7 +16,6 @@ const MAX_CHAIN: usize = 256;
 
 /// The way in which a root is older than what the client knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Setback {
     #[error("root {root} was replaced by {by}")]
     Replaced { root: RootId, by: RootId },

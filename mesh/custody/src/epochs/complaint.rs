@@ -135,7 +135,8 @@ impl<C: Suite> Complaint<C> {
     }
 
     /// Returns the [`Deal::hash`](super::Deal::hash) of the accused deal.
-    pub fn deal_hash(&self) -> &[u8; 32] {
+    #[cfg(test)]
+    pub(crate) fn deal_hash(&self) -> &[u8; 32] {
         &self.deal
     }
 

@@ -16,7 +16,7 @@ use crate::schedule::TAG_LEN;
 use crate::suite::Ristretto;
 
 /// Length of the part of a backup for one holder, in bytes.
-pub const SHARE_BYTES: usize = CIPHERTEXT_SIZE + NONCE + 32 + TAG_LEN;
+pub(crate) const SHARE_BYTES: usize = CIPHERTEXT_SIZE + NONCE + 32 + TAG_LEN;
 
 /// Returns the backup of a secret for holders with these X-Wing keys, or `None` if the secret or a key is invalid. `context`
 /// names the secret and the holders.

@@ -32,7 +32,7 @@ pub fn union<'s>(sets: impl IntoIterator<Item = &'s Sets>) -> Sets {
 }
 
 /// Returns q: the highest number up to the threshold for which a committee of `members` has at most `max_sets` sets.
-pub fn quantum_threshold(threshold: usize, members: usize, max_sets: usize) -> usize {
+pub(crate) fn quantum_threshold(threshold: usize, members: usize, max_sets: usize) -> usize {
     (1..=threshold).rev().find(|q| binomial(members, q - 1) <= max_sets as u64).unwrap_or(1)
 }
 

@@ -10,7 +10,7 @@ use crate::suite::{self, Element, P256};
 
 /// A combined point.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Combined {
+pub(crate) struct Combined {
     /// The compressed point.
     pub point: [u8; POINT_BYTES],
     /// Shares that are invalid or belong to another key, by their index in the caller's list.
@@ -35,7 +35,7 @@ pub fn combine_public(
 ///
 /// # Errors
 /// The errors of [`combine_public`].
-pub fn combine_public_with_culprits(
+pub(crate) fn combine_public_with_culprits(
     plan: SeatPlan,
     shares: &[PublicShare],
     dishonest: usize,
@@ -75,7 +75,7 @@ pub fn combine_exchange(
 ///
 /// # Errors
 /// The errors of [`combine_exchange`].
-pub fn combine_exchange_with_culprits(
+pub(crate) fn combine_exchange_with_culprits(
     plan: SeatPlan,
     point: &[u8; POINT_BYTES],
     partials: &[(&ExchangePartial, &[u8])],

@@ -79,7 +79,12 @@ impl WaitingReleases {
     }
 
     /// Returns the keys of a tenant that agents got with approvals, of those that `sees` accepts.
-    pub fn received_in(&self, tenant: TenantId, sees: impl Fn(&KeyId) -> bool, now: BootTime) -> Vec<ReceivedEntry> {
+    pub(crate) fn received_in(
+        &self,
+        tenant: TenantId,
+        sees: impl Fn(&KeyId) -> bool,
+        now: BootTime,
+    ) -> Vec<ReceivedEntry> {
         let received = self.received.lock().unwrap_or_else(PoisonError::into_inner);
         let here = received
             .iter()

@@ -62,7 +62,6 @@ pub struct Summary {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fleets: Vec<FleetStatus>,
     /// Absent unless it was requested, and from nodes of earlier versions.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserves: Option<Reserves>,
 }

@@ -17,7 +17,7 @@ pub fn wrong_class_error(record: &AuditRecord) -> Option<WireError> {
 
 /// Returns the error for a client when custodians refused: the code that most of them returned. In a tie, the code that
 /// reveals least.
-pub fn most_common_refusal(refusals: &[RefusalCode]) -> WireError {
+pub(crate) fn most_common_refusal(refusals: &[RefusalCode]) -> WireError {
     let ranked = [
         (Code::Refused, "refused"),
         (Code::AlreadyBound, "the instance is bound to another key; an admin of the tenant has to check it"),
@@ -43,7 +43,7 @@ pub fn most_common_refusal(refusals: &[RefusalCode]) -> WireError {
 
 /// Like [`most_common_refusal`], but with the problem and remedy that most custodians with that code report. Only texts that this
 /// version knows reach the client.
-pub fn most_common_refusal_with_hint(refusals: &[Refusal]) -> WireError {
+pub(crate) fn most_common_refusal_with_hint(refusals: &[Refusal]) -> WireError {
     let codes: Vec<RefusalCode> = refusals.iter().map(|refusal| refusal.code).collect();
     let error = most_common_refusal(&codes);
     let mut hints: BTreeMap<Reason, usize> = BTreeMap::new();
@@ -68,7 +68,7 @@ pub fn describe_shortfall(what: &str, committees: &[(usize, usize)]) -> String {
 }
 
 /// Describes for the client that no node can use the key of a hardware term.
-pub fn missing_term(name: &str) -> String {
+pub(crate) fn missing_term(name: &str) -> String {
     format!("no answer of the token for hardware term {name}")
 }
 

@@ -14,7 +14,6 @@ use crate::state::tenant::{Claim, Key, TenantState, launcher_scope};
 
 /// A claim that needs a decision.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct ExaminedClaim {
     pub id: KeyId,
     pub key: Arc<Key>,
@@ -31,7 +30,6 @@ pub struct ExaminedClaim {
 /// The reason why only admins can grant a claim, and only one by one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum Obstacle {
     #[error("no enrolled machine owns the key")]
     NoOwner,

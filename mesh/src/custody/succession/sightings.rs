@@ -167,7 +167,6 @@ impl Sightings {
     }
 
     /// Returns the instances that refuse to format a disk.
-    #[doc(hidden)]
     pub fn unformatted(&self, state: &TenantState, now: BootTime) -> BTreeSet<String> {
         self.requests.get(&state.tenant).map(|requests| requests.unformatted.instances(state, now)).unwrap_or_default()
     }
@@ -223,9 +222,8 @@ impl Sightings {
 
     /// Returns the requests that may still need a decision.
     pub fn requests(&self, state: &TenantState, now: BootTime) -> DiskRequests {
-        let mut all = DiskRequests::default();
-        all.needed = state.keys_needed_again().take(MAX_REQUESTS).collect();
-        all.unformatted = self.unformatted(state, now);
+        let needed = state.keys_needed_again().take(MAX_REQUESTS).collect();
+        let mut all = DiskRequests { needed, unformatted: self.unformatted(state, now), ..DiskRequests::default() };
         let Some(requests) = self.requests.get(&state.tenant) else { return all };
         let is_doomed = |key: &KeyId| state.keys.get(key).is_some_and(|key| key.erase_after.is_some());
         let doomed =

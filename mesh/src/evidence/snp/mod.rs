@@ -19,6 +19,8 @@ mod report;
 use aws_lc_rs::signature::{ECDSA_P384_SHA384_FIXED, UnparsedPublicKey};
 use der::Decode as _;
 use der::asn1::ObjectIdentifier;
+#[cfg(test)]
+pub(crate) use firmware::FirmwareError;
 use keymesh_wire::body::EvidenceKind;
 use rustls_pki_types::CertificateDer;
 use x509_cert::{Certificate, TbsCertificate};
@@ -29,7 +31,7 @@ use super::chain;
 use super::error::{EvidenceError, clip};
 use super::expectation::EvidenceExpectation;
 use super::kind::{Kind, Proof, Trusted};
-pub use firmware::{Family, Firmware, FirmwareError};
+pub use firmware::{Family, Firmware};
 use report::{Report, SigningKey};
 
 /// The name in `context.measured` of the memory with which the host launched the machine.

@@ -42,18 +42,18 @@ impl<'r> Report<'r> {
     }
 
     /// Returns true if bit 19 of the machine's policy is set.
-    pub fn can_be_debugged(&self) -> bool {
+    pub(crate) fn can_be_debugged(&self) -> bool {
         self.number(0x08) & 1 << 19 != 0
     }
 
     /// Returns true if bit 18 of the machine's policy is set, which permits a migration agent.
-    pub fn can_be_migrated(&self) -> bool {
+    pub(crate) fn can_be_migrated(&self) -> bool {
         self.number(0x08) & 1 << 18 != 0
     }
 
     /// Returns the privilege level (VMPL) of the software that requested the report. The host's requests have the highest
     /// number.
-    pub fn privilege(&self) -> u32 {
+    pub(crate) fn privilege(&self) -> u32 {
         self.number(0x30)
     }
 
@@ -80,22 +80,22 @@ impl<'r> Report<'r> {
     }
 
     /// Returns `LAUNCH_TCB`: the versions of the firmware's parts when the machine was launched.
-    pub fn versions_at_launch(&self) -> [u8; 8] {
+    pub(crate) fn versions_at_launch(&self) -> [u8; 8] {
         std::array::from_fn(|at| self.0[0x1f0 + at])
     }
 
     /// Returns the processor's family, model and stepping. Reports of version 2 have zeros there.
-    pub fn cpuid(&self) -> [u8; 3] {
+    pub(crate) fn cpuid(&self) -> [u8; 3] {
         std::array::from_fn(|at| self.0[0x188 + at])
     }
 
     /// Returns `ALIAS_CHECK_COMPLETE`, bit 5 of `PLATFORM_INFO`.
-    pub fn has_no_aliases(&self) -> bool {
+    pub(crate) fn has_no_aliases(&self) -> bool {
         self.number(0x40) & 1 << 5 != 0
     }
 
     /// Returns true if the chip has the id in a certificate. Turin's has 8 bytes, and earlier ones have 64.
-    pub fn is_of_chip(&self, id: &[u8]) -> bool {
+    pub(crate) fn is_of_chip(&self, id: &[u8]) -> bool {
         let id = match id {
             // The id as an OCTET STRING.
             [4, 8 | 64, rest @ ..] if rest.len() == usize::from(id[1]) => rest,

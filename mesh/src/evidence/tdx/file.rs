@@ -179,7 +179,7 @@ impl<'f> File<'f> {
     }
 
     /// Returns true if two editions of a file differ only in their dates, or two certificates have the same name and key.
-    pub fn says_the_same_as(&self, other: &File<'_>) -> bool {
+    pub(crate) fn says_the_same_as(&self, other: &File<'_>) -> bool {
         let without_dates = |signed: &Signed<'_>| {
             let mut fields: Map<String, Value> = serde_json::from_str(signed.text).ok()?;
             fields.retain(|name, _| !matches!(name.as_str(), "issueDate" | "nextUpdate"));

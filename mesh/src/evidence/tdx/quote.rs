@@ -77,22 +77,22 @@ impl MachineReport<'_> {
         &self.0[..16]
     }
 
-    pub fn module_signer(&self) -> &[u8] {
+    pub(crate) fn module_signer(&self) -> &[u8] {
         &self.0[64..112]
     }
 
-    pub fn module_attributes(&self) -> &[u8] {
+    pub(crate) fn module_attributes(&self) -> &[u8] {
         &self.0[112..120]
     }
 
     /// Returns true if one of the first eight attributes is set. Intel reserves them for features that expose the
     /// machine to its host.
-    pub fn can_be_debugged(&self) -> bool {
+    pub(crate) fn can_be_debugged(&self) -> bool {
         self.0[120] != 0
     }
 
     /// Returns true if attribute 29 is set, or if the host has bound a service machine, as migration needs one.
-    pub fn can_be_migrated(&self) -> bool {
+    pub(crate) fn can_be_migrated(&self) -> bool {
         let hashes = SERVICE_HASHES.into_iter().filter_map(|at| self.0.get(at..at + REGISTER_BYTES));
         self.0[123] & 0x20 != 0 || hashes.flatten().any(|byte| *byte != 0)
     }
@@ -122,7 +122,7 @@ impl EnclaveReport<'_> {
     }
 
     /// Returns `MISCSELECT`.
-    pub fn features(&self) -> &[u8] {
+    pub(crate) fn features(&self) -> &[u8] {
         &self.0[16..20]
     }
 
@@ -134,7 +134,7 @@ impl EnclaveReport<'_> {
         &self.0[128..160]
     }
 
-    pub fn product(&self) -> u16 {
+    pub(crate) fn product(&self) -> u16 {
         u16::from_le_bytes([self.0[256], self.0[257]])
     }
 

@@ -89,7 +89,7 @@ impl<'f> TrustedFiles<'f> {
     }
 
     /// Fails unless a trusted authority below a trusted root issued the platform's certificate, and neither is revoked.
-    pub fn verify_platform(
+    pub(crate) fn verify_platform(
         &self,
         platform: &Platform<'_>,
         expected: &EvidenceExpectation,
@@ -120,7 +120,7 @@ impl<'f> TrustedFiles<'f> {
     }
 
     /// Returns the identity of the quoting enclave.
-    pub fn enclave(&self, expected: &EvidenceExpectation) -> Result<&Enclave, TdxError> {
+    pub(crate) fn enclave(&self, expected: &EvidenceExpectation) -> Result<&Enclave, TdxError> {
         match &self.current(ENCLAVE, expected)?.content {
             Content::Enclave(_, enclave) => Ok(enclave),
             _ => Err(TdxError::Missing { file: ENCLAVE.to_owned() }),

@@ -18,7 +18,7 @@ use crate::gossip::push::named_blob;
 use crate::gossip::{Action, Gossip, GossipLimits, Inventory, Misbehaviour, NeededBy, greeting};
 
 #[derive(Default)]
-pub struct Doc {
+pub(crate) struct Doc {
     pub statements: BTreeMap<StatementId, CheckedStatement>,
     pub blobs: BTreeMap<BlobHash, Vec<u8>>,
     /// The ids in the order of insertion.
@@ -127,15 +127,15 @@ pub struct Node {
 
 /// Network conditions for frames.
 #[derive(Clone, Copy)]
-pub struct Weather {
+pub(crate) struct Weather {
     pub loss: u64,
     pub twice: u64,
     pub delay_ms: u64,
 }
 
-pub const FAIR: Weather = Weather { loss: 0, twice: 0, delay_ms: 10 };
+pub(crate) const FAIR: Weather = Weather { loss: 0, twice: 0, delay_ms: 10 };
 
-pub struct Net {
+pub(crate) struct Net {
     pub nodes: Vec<Node>,
     pub now: BootTime,
     pub rng: ChaCha8Rng,
@@ -295,14 +295,14 @@ impl Net {
     }
 
     /// Stores a ciphertext at `node` after its statement.
-    pub fn store_blob(&mut self, node: usize, document: DocumentId, hash: BlobHash, blob: Vec<u8>) {
+    pub(crate) fn store_blob(&mut self, node: usize, document: DocumentId, hash: BlobHash, blob: Vec<u8>) {
         let Node { replica, gossip, .. } = &mut self.nodes[node];
         replica.docs.entry(document).or_default().blobs.insert(hash, blob);
         let actions = gossip.blob_inserted(document, hash, None, replica, self.now, &mut self.rng);
         self.apply(node, actions);
     }
 
-    pub fn submit_edit(&mut self, node: usize, document: DocumentId) -> StatementId {
+    pub(crate) fn submit_edit(&mut self, node: usize, document: DocumentId) -> StatementId {
         let heads = self.nodes[node].replica.heads(&document);
         let edit = self.edit(document, heads);
         self.submit(node, &edit);
@@ -310,7 +310,7 @@ impl Net {
     }
 
     /// Delivers a frame to `node` as if it came from `from`, and returns the immediate actions of the node.
-    pub fn inject(&mut self, from: NodeId, node: usize, frame: &[u8]) -> Vec<Action> {
+    pub(crate) fn inject(&mut self, from: NodeId, node: usize, frame: &[u8]) -> Vec<Action> {
         let Node { replica, gossip, .. } = &mut self.nodes[node];
         let actions = gossip.receive(from, frame, replica, self.now, &mut self.rng);
         self.apply(node, actions.clone());
@@ -386,7 +386,7 @@ impl Net {
 
     /// Runs until all nodes hold the same statements and ciphertexts of `document`, for at most `ms`. Returns the time
     /// that it took.
-    pub fn run_until_equal(&mut self, document: DocumentId, ms: u64) -> Option<u64> {
+    pub(crate) fn run_until_equal(&mut self, document: DocumentId, ms: u64) -> Option<u64> {
         for passed in (0..ms).step_by(10) {
             if self.equal(document) {
                 return Some(passed);

@@ -101,7 +101,7 @@ impl<'a> Delegations<'a> {
 
 impl Authority<'_> {
     /// Returns the roles in effect: first those from admins, then delegated ones, each after those that it depends on.
-    pub fn roles_given(&self) -> Vec<&RoleAssignment> {
+    pub(crate) fn roles_given(&self) -> Vec<&RoleAssignment> {
         let standing = self.index.roles.iter().filter(|given| self.is_standing(given, Viewpoint::End));
         let (mut delegated, mut in_effect): (Vec<&RoleAssignment>, Vec<&RoleAssignment>) =
             standing.partition(|given| self.is_delegated(given.index));
@@ -130,7 +130,7 @@ impl Authority<'_> {
 
     /// Returns everyone who only ever had delegated roles, each with the person at the start of its first chain of
     /// delegations. Roles that have ended count, too.
-    pub fn first_sponsors(&self) -> BTreeMap<PrincipalId, PrincipalId> {
+    pub(crate) fn first_sponsors(&self) -> BTreeMap<PrincipalId, PrincipalId> {
         let given = self.index.roles.iter().filter(|given| self.is_effective(given.index));
         let (mut delegated, direct): (Vec<&RoleAssignment>, Vec<&RoleAssignment>) =
             given.partition(|given| self.is_delegated(given.index));
@@ -148,7 +148,7 @@ impl Authority<'_> {
     }
 
     /// Returns the names that launchers have or had, each with the first principal that had it.
-    pub fn first_launchers(&self) -> impl Iterator<Item = (&str, PrincipalId)> {
+    pub(crate) fn first_launchers(&self) -> impl Iterator<Item = (&str, PrincipalId)> {
         self.index.launchers.keys().filter_map(|name| {
             let given = self.index.launchers_named(name).filter(|given| self.is_effective(given.index));
             Some((name.as_str(), given.min_by_key(|given| self.order(given))?.who))

@@ -29,112 +29,106 @@ pub struct Rule(Level);
 
 impl Rule {
     /// A tenant without a live root has voters: its first nodes. So has the mesh.
-    pub const VOTERS_WITHOUT_ROOT: Self = Self(Level(3));
+    pub(crate) const VOTERS_WITHOUT_ROOT: Self = Self(Level(3));
     /// Another voter leads the first ballot of each block.
-    pub const LEADERS_TAKE_TURNS: Self = Self(Level(3));
+    pub(crate) const LEADERS_TAKE_TURNS: Self = Self(Level(3));
     /// Voters continue without a committee of custodians that are all lost.
-    pub const LOST_COMMITTEES_ARE_REPLACED: Self = Self(Level(3));
+    pub(crate) const LOST_COMMITTEES_ARE_REPLACED: Self = Self(Level(3));
     /// Operators can declare voters of the mesh lost.
     pub const MESH_DECLARES_LOST: Self = Self(Level(3));
     /// Signatures under restores and declarations of lost nodes count for a short time.
-    pub const REPLACING_SIGNATURES_END: Self = Self(Level(3));
+    pub(crate) const REPLACING_SIGNATURES_END: Self = Self(Level(3));
     /// A document can continue from a backup.
-    pub const RESTORES: Self = Self(Level(3));
+    pub(crate) const RESTORES: Self = Self(Level(3));
     /// The removal of a node from the mesh needs two operators if there are three.
-    pub const NODE_REMOVAL_NEEDS_TWO: Self = Self(Level(3));
+    pub(crate) const NODE_REMOVAL_NEEDS_TWO: Self = Self(Level(3));
     /// The signatures under equal proposals count together.
-    pub const EQUAL_PROPOSALS_ADD_UP: Self = Self(Level(3));
+    pub(crate) const EQUAL_PROPOSALS_ADD_UP: Self = Self(Level(3));
     /// Only the custodians after the last block vote for machines.
-    pub const ENROLLERS_VOTE: Self = Self(Level(3));
+    pub(crate) const ENROLLERS_VOTE: Self = Self(Level(3));
     /// Roles in a single keyring count.
-    pub const ROLES_IN_KEYRINGS: Self = Self(Level(3));
+    pub(crate) const ROLES_IN_KEYRINGS: Self = Self(Level(3));
     /// A delegated launcher cannot have the name of another one.
-    pub const LAUNCHER_NAMES_ARE_UNIQUE: Self = Self(Level(3));
+    pub(crate) const LAUNCHER_NAMES_ARE_UNIQUE: Self = Self(Level(3));
     /// Of a launcher's roles, one that contains the others counts.
-    pub const WIDEST_LAUNCHER_ROLE: Self = Self(Level(3));
+    pub(crate) const WIDEST_LAUNCHER_ROLE: Self = Self(Level(3));
     /// Votes for a machine name the scope of its launcher.
-    pub const LAUNCHER_SCOPE_IN_VOTES: Self = Self(Level(3));
+    pub(crate) const LAUNCHER_SCOPE_IN_VOTES: Self = Self(Level(3));
     /// A role permits to trust a renewed certificate.
-    pub const CERTIFICATES_ARE_RENEWED: Self = Self(Level(3));
+    pub(crate) const CERTIFICATES_ARE_RENEWED: Self = Self(Level(3));
     /// Approvals count by sponsor.
-    pub const SPONSORS: Self = Self(Level(3));
+    pub(crate) const SPONSORS: Self = Self(Level(3));
     /// More than one custodian must have stored a revocation whose author has lost the right to it.
-    pub const LATE_DENIALS_NEED_WITNESSES: Self = Self(Level(3));
+    pub(crate) const LATE_DENIALS_NEED_WITNESSES: Self = Self(Level(3));
     /// Lessees must know all restrictions before they use a lease.
-    pub const LESSEES_KNOW_RESTRICTIONS: Self = Self(Level(3));
+    pub(crate) const LESSEES_KNOW_RESTRICTIONS: Self = Self(Level(3));
     /// Voters that few admins displaced still vote, so that others can undo it.
-    pub const DISPLACED_VOTERS_VOTE: Self = Self(Level(3));
+    pub(crate) const DISPLACED_VOTERS_VOTE: Self = Self(Level(3));
     /// Delegators can assign the roles `approver` and `launcher`.
-    pub const DELEGATORS_ASSIGN_ALL_ROLES: Self = Self(Level(3));
+    pub(crate) const DELEGATORS_ASSIGN_ALL_ROLES: Self = Self(Level(3));
     /// A copy of a generation does not count as confirmed by its author if this lessee was displaced meanwhile.
-    pub const DISPLACED_LESSEES_CONFIRM_NO_COPY: Self = Self(Level(4));
+    pub(crate) const DISPLACED_LESSEES_CONFIRM_NO_COPY: Self = Self(Level(4));
     /// A restored document releases no keys until every admin has signed newer denials again, or was waived. Earlier
     /// approvals have ended.
     pub const RESTORES_MAY_LACK_DENIALS: Self = Self(Level(4));
     /// A removed or suspended admin has no roles either, and nobody can complete its open proposals.
-    pub const DENIALS_END_ALL_RIGHTS: Self = Self(Level(4));
+    pub(crate) const DENIALS_END_ALL_RIGHTS: Self = Self(Level(4));
     /// Only small keyrings list for each generation all earlier ones, and nodes compare only these lists.
-    pub const FEW_GENERATIONS_ARE_LISTED: Self = Self(Level(4));
+    pub(crate) const FEW_GENERATIONS_ARE_LISTED: Self = Self(Level(4));
     /// All nodes can forward hybrid one-time keys, so custodians seal to no other key of a recipient that has one.
-    pub const HYBRID_ANSWERS: Self = Self(Level(4));
-    /// Policies can read `context.memory_encrypted`. Earlier nodes would refuse every release under such a policy.
-    pub const POLICIES_READ_MEMORY_ENCRYPTION: Self = Self(Level(4));
+    pub(crate) const HYBRID_ANSWERS: Self = Self(Level(4));
     /// All nodes can forward the quotes of confidential machines.
-    pub const QUOTES_ARE_FORWARDED: Self = Self(Level(4));
+    pub(crate) const QUOTES_ARE_FORWARDED: Self = Self(Level(4));
     /// Custodians share set secrets, and keys can have masks.
     pub const MASKS: Self = Self(Level(4));
     /// Later losses and later committees undo no epoch, enrolment or revocation.
     pub const PAST_DECISIONS_STAY: Self = Self(Level(5));
     /// The lost custodians of a retired root count as having erased it only after an honest one has.
-    pub const RETIRED_ROOTS_SURVIVE_LOSSES: Self = Self(Level(5));
+    pub(crate) const RETIRED_ROOTS_SURVIVE_LOSSES: Self = Self(Level(5));
     /// A restore keeps the statements of its backup, turns destructions that still waited into suspensions, and also waits for
     /// admins who are newer than the backup.
     pub const RESTORES_RETURN_TO_THE_BACKUP: Self = Self(Level(5));
     /// Admins who declare the same nodes lost at the same time are a majority before the next block, too.
-    pub const EQUAL_DECLARATIONS_ADD_UP: Self = Self(Level(5));
+    pub(crate) const EQUAL_DECLARATIONS_ADD_UP: Self = Self(Level(5));
     /// A report of SEV-SNP must show an accepted firmware for its model, also at the launch, and memory without aliases.
     pub const SNP_PLATFORMS_ARE_CHECKED: Self = Self(Level(5));
     /// A certificate for Azure that another one issued only completes chains, and is no anchor.
-    pub const INTERMEDIATES_ARE_HELD: Self = Self(Level(5));
+    pub(crate) const INTERMEDIATES_ARE_HELD: Self = Self(Level(5));
     /// Admins can exempt a platform from Intel's ratings until a date.
-    pub const RATINGS_HAVE_EXCEPTIONS: Self = Self(Level(5));
+    pub(crate) const RATINGS_HAVE_EXCEPTIONS: Self = Self(Level(5));
     /// One of Google's certificates also renews another if their names differ in the type of string.
-    pub const RENEWALS_IGNORE_STRING_TYPES: Self = Self(Level(5));
+    pub(crate) const RENEWALS_IGNORE_STRING_TYPES: Self = Self(Level(5));
     /// The distrust of a file that has editions has no effect, because an earlier edition would count again.
     pub const EDITIONS_STAY: Self = Self(Level(5));
     /// All custodians count the openings of an approval that names both a request and a number of them.
     pub const NAMED_OPENINGS_ARE_COUNTED: Self = Self(Level(5));
     /// Keys can have owners, and policies can read `context.owns`.
     pub const KEYS_HAVE_OWNERS: Self = Self(Level(5));
-    /// Clients of gateways can log in with an issuer's tokens.
-    pub const CLIENTS_LOG_IN_WITH_TOKENS: Self = Self(Level(5));
     /// Of several keyrings, keys or versions with one id, the one counts that became final first. An author could otherwise
     /// replace its ciphertext by backdating another one.
     pub const FINAL_CREATIONS_STAY: Self = Self(Level(5));
     /// The admins can name former recovery holders again.
-    pub const HOLDERS_CAN_RETURN: Self = Self(Level(5));
+    pub(crate) const HOLDERS_CAN_RETURN: Self = Self(Level(5));
     /// Stored audit records have the code of their reason. Earlier nodes could not decode them, and would keep no copies.
-    pub const RECORDS_HAVE_CODES: Self = Self(Level(5));
+    pub(crate) const RECORDS_HAVE_CODES: Self = Self(Level(5));
     /// One admin renames nothing if the tenant needs several endorsements.
     pub const RENAMES_NEED_ENDORSEMENTS: Self = Self(Level(6));
     /// One admin gives no instance to another agent if the tenant needs several endorsements.
     pub const NEW_AGENTS_NEED_ENDORSEMENTS: Self = Self(Level(6));
     /// A second creation with the same nonce gives no name, and no rights through another keyring.
-    pub const REPEATED_NONCES_GIVE_NOTHING: Self = Self(Level(6));
+    pub(crate) const REPEATED_NONCES_GIVE_NOTHING: Self = Self(Level(6));
     /// More than half of the admins can undo the deactivations by a key that has lost its rights.
     pub const DEACTIVATIONS_CAN_BE_UNDONE: Self = Self(Level(6));
-    /// A proposal of recovery holders contains their whole cards.
-    pub const HOLDERS_SHOW_CARDS: Self = Self(Level(6));
     /// Signatures under the removal of an admin name a count of the additions, so that clients notice missing ones.
     pub const REMOVALS_COUNT_ADDITIONS: Self = Self(Level(6));
     /// Admins endorse the steps of a change as one, and one block applies them.
     pub const CHANGES_APPLY_TOGETHER: Self = Self(Level(6));
     /// The signatures under a restore keep counting once more than half of the admins have confirmed it.
-    pub const COMPLETED_RESTORES_STAY: Self = Self(Level(6));
+    pub(crate) const COMPLETED_RESTORES_STAY: Self = Self(Level(6));
     /// Machines mark their disks, and successors ask for the keys. Nodes report who needs or uses a key.
     pub const DISKS_HAVE_SUCCESSORS: Self = Self(Level(6));
     /// Statements without effect are set aside, and authors have accounts.
-    pub const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
+    pub(crate) const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 
     /// Returns the level from which on the rule applies.
     pub fn level(self) -> Level {

@@ -95,14 +95,14 @@ use remembered_chain::ChainStep;
 use role_assignment::What;
 
 pub(crate) use self::blocks::transfers::id_of as transfer_id;
-pub use self::blocks::transfers::is_transfer_quorum;
+pub(crate) use self::blocks::transfers::is_transfer_quorum;
 pub use blocks::{Block, Blocks, FirstBlockTrust};
 pub use levels::{EVERY_DOCUMENT, FIRST_LEVEL, Rule, needed_level};
 pub use remembered_chain::ChainLink;
 pub use restores::Restores;
 pub use role_assignment::RoleAssignment;
 pub use roles::includes;
-pub use succession::Succession;
+pub(crate) use succession::Succession;
 pub(super) use viewpoint::Viewpoint;
 
 /// The support for a proposal.
@@ -116,7 +116,7 @@ pub struct EndorsementStatus {
 
 impl EndorsementStatus {
     /// Returns true if enough admins support it.
-    pub fn suffices(&self) -> bool {
+    pub(crate) fn suffices(&self) -> bool {
         self.persons.len() >= self.required
     }
 }
@@ -263,7 +263,7 @@ impl<'g> Authority<'g> {
     }
 
     /// Returns the results alone, to continue from them later.
-    pub fn into_judgement(self) -> AuthorityState {
+    pub(crate) fn into_judgement(self) -> AuthorityState {
         self.held.into_owned()
     }
 
@@ -479,7 +479,7 @@ impl<'g> Authority<'g> {
     /// Returns true if the author of a statement of a newer level had any right in the document. Only such statements
     /// count as signs of a newer version, because anyone can sign one, and outsiders must not stop a document from
     /// being served.
-    pub fn has_standing(&self, index: Index) -> bool {
+    pub(crate) fn has_standing(&self, index: Index) -> bool {
         let (at, author) = (Viewpoint::Before(index), self.graph.entries()[index].statement.author());
         !self.void[index] && self.has_any_right(&author, at)
     }
@@ -520,7 +520,7 @@ impl<'g> Authority<'g> {
     }
 
     /// Returns the tenant's nodes, as its admins described them.
-    pub fn placements(&self) -> BTreeMap<NodeId, Placement> {
+    pub(crate) fn placements(&self) -> BTreeMap<NodeId, Placement> {
         self.placed(Viewpoint::End)
     }
 
@@ -530,7 +530,7 @@ impl<'g> Authority<'g> {
     }
 
     /// Returns the number of statements that create a keyring, valid or not.
-    pub fn creations_of(&self, id: &KeyringId) -> usize {
+    pub(crate) fn creations_of(&self, id: &KeyringId) -> usize {
         self.index.keyrings.get(id).map_or(0, Vec::len)
     }
 

@@ -78,7 +78,7 @@ impl Authority<'_> {
     }
 
     /// Returns true if the admins placed a node at some time, even if they displaced it since.
-    pub fn was_placed(&self, node: &NodeId) -> bool {
+    pub(crate) fn was_placed(&self, node: &NodeId) -> bool {
         let given = |history: &History| self.in_effect(&history.given, Viewpoint::End).next().is_some();
         self.placed.iter().any(|placement| placement.node == *node)
             || self.index.placements.get(node).is_some_and(given)

@@ -45,7 +45,7 @@ impl RosterChange {
     }
 
     /// Returns the roster in the form that voters sign.
-    pub fn to_roster(&self, graph: &Graph) -> Roster {
+    pub(crate) fn to_roster(&self, graph: &Graph) -> Roster {
         roster(graph, self.block, &self.members, &self.voters)
     }
 }
@@ -65,7 +65,7 @@ pub(in crate::state) struct OperatorsChange {
 
 impl OperatorsChange {
     /// Returns the list in the form that voters sign.
-    pub fn to_list(&self, graph: &Graph) -> OperatorList {
+    pub(crate) fn to_list(&self, graph: &Graph) -> OperatorList {
         operator_list(graph, self.block, self.operators.clone(), self.restores.clone())
     }
 }
@@ -129,7 +129,7 @@ impl Rosters {
     }
 
     /// Returns the statements by which voters confirmed a list of operators, at most one for each node.
-    pub fn confirmations_of_operators(&self, change: &OperatorsChange) -> Vec<StatementId> {
+    pub(crate) fn confirmations_of_operators(&self, change: &OperatorsChange) -> Vec<StatementId> {
         self.confirmed(change.block, change.hash, |node| change.voters.contains(node))
     }
 

@@ -11,7 +11,7 @@ use crate::state::graph::Index;
 
 /// The roots that others replaced.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Succession {
+pub(crate) struct Succession {
     /// For each replaced root, the one that replaced it. There are no cycles: a root that replaces another one is in use
     /// again, whatever replaced it before.
     replaced_by: BTreeMap<RootId, RootId>,
@@ -55,7 +55,7 @@ impl Succession {
     }
 
     /// Returns the time of the block that retired a root.
-    pub fn retired_since(&self, root: &RootId) -> Option<WallTime> {
+    pub(crate) fn retired_since(&self, root: &RootId) -> Option<WallTime> {
         self.retired.get(root)?.since
     }
 

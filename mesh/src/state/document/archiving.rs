@@ -43,7 +43,7 @@ impl Checkpoint {
 
 impl Document {
     /// Returns true if enough has become final to call [`Document::archive`]. `batch_size` is the least that is worth it.
-    pub fn is_worth_archiving(&self, batch_size: usize) -> bool {
+    pub(crate) fn is_worth_archiving(&self, batch_size: usize) -> bool {
         // Below level 3, custodians compare digests of all revocations for each lease.
         let Some(tenant) = self.tenant().filter(|tenant| tenant.is_at_level_3()) else { return false };
         let finals = self.blocks().final_statements();
@@ -73,7 +73,7 @@ impl Document {
     }
 
     /// Frees the archived statements that were read.
-    pub fn forget_read(&mut self) {
+    pub(crate) fn forget_read(&mut self) {
         self.graph.forget_read();
     }
 

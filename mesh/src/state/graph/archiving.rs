@@ -63,7 +63,7 @@ impl Graph {
     }
 
     /// Returns the number of archived statements that were in [`Graph::frame`].
-    pub fn archived_frame(&self) -> usize {
+    pub(crate) fn archived_frame(&self) -> usize {
         self.archived_frame
     }
 

@@ -34,7 +34,7 @@ impl Graph {
     }
 
     /// Returns the ids in one of `buckets` buckets, in ascending order.
-    pub fn ids_in(&self, bucket: usize, buckets: usize) -> impl Iterator<Item = StatementId> {
+    pub(crate) fn ids_in(&self, bucket: usize, buckets: usize) -> impl Iterator<Item = StatementId> {
         let (first, last) = buckets::bounds(bucket, buckets);
         let archived = self.archive().map(|archive| archive.list::<_, (Index, u64)>(Table::Ids.all(), Some(&first)));
         let archived = archived.into_iter().flatten().map(|(id, _)| id).take_while(move |id| *id <= last);
@@ -42,7 +42,7 @@ impl Graph {
     }
 
     /// Returns a hash over the ids in each of `buckets` buckets.
-    pub fn bucket_hashes(&self, buckets: usize) -> Vec<BucketHash> {
+    pub(crate) fn bucket_hashes(&self, buckets: usize) -> Vec<BucketHash> {
         let hash = |bucket: usize| buckets::hash(self.ids_in(bucket, buckets));
         if buckets != self.buckets.len() {
             return (0..buckets).map(hash).collect();

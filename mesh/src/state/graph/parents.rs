@@ -28,7 +28,7 @@ const DEPENDENCIES: usize = limits::PARENTS / 2;
 impl Graph {
     /// Returns an author's newest statements, latest first, at most [`limits::PARENTS`]. There is only one as long as
     /// each builds on the previous one.
-    pub fn heads_of_author(&self, author: &PrincipalId) -> Vec<StatementId> {
+    pub(crate) fn heads_of_author(&self, author: &PrincipalId) -> Vec<StatementId> {
         let tips = self.newest_of(author).into_iter().take(limits::PARENTS);
         tips.map(|index| self.entries[index].statement.id()).collect()
     }

@@ -13,7 +13,7 @@ use crate::archive::record;
 /// A set of pivotal statements. Statements with the same pivotal ancestors share it, because a document has few pivotal
 /// statements and can have millions of others.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub struct PivotalAncestors(Arc<Words>);
+pub(crate) struct PivotalAncestors(Arc<Words>);
 
 /// One bit for each column, in words of 64. Each set has only one such form.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]

@@ -49,7 +49,7 @@ impl ApprovalDecision {
     }
 
     /// Returns true if custodians have to count its openings. That also limits the time for repetitions of a request.
-    pub fn needs_count(&self) -> bool {
+    pub(crate) fn needs_count(&self) -> bool {
         let is_limited = self.verdict == Verdict::Approve && self.uses.is_some();
         is_limited && !mutant::is(Mutant::OpeningsNotCounted)
     }
@@ -175,7 +175,7 @@ impl TenantState {
     }
 
     /// Returns the root whose custodians count the openings of a key.
-    pub fn counting_root(&self, key: &KeyId) -> Option<&Root> {
+    pub(crate) fn counting_root(&self, key: &KeyId) -> Option<&Root> {
         self.roots.get(&self.keyrings.get(&self.keys.get(key)?.keyring)?.root)
     }
 

@@ -15,7 +15,7 @@ use super::keys::Key;
 impl TenantState {
     /// Returns the changes since the state `before`: ciphertexts of keys and copies of headers that are now needed
     /// (`true`) or no longer needed (`false`). Parts that both states share cost nothing.
-    pub fn wanted_since<'s>(&'s self, before: Option<&'s Self>) -> impl Iterator<Item = (BlobHash, bool)> {
+    pub(crate) fn wanted_since<'s>(&'s self, before: Option<&'s Self>) -> impl Iterator<Item = (BlobHash, bool)> {
         let Indexes { ciphertexts, headers, .. } = &self.indexes;
         let known = before.map(|before| (before.indexes.ciphertexts.clone(), before.indexes.headers.clone()));
         let known = known.unwrap_or_default();
@@ -29,7 +29,7 @@ impl TenantState {
     }
 
     /// Returns the copies of headers that were replaced or removed since the state `before`, with their volumes.
-    pub fn replaced_headers_since(&self, before: Option<&Self>) -> Vec<(BlobHash, PrincipalId)> {
+    pub(crate) fn replaced_headers_since(&self, before: Option<&Self>) -> Vec<(BlobHash, PrincipalId)> {
         let known = before.map(|before| before.indexes.replaced_headers.clone()).unwrap_or_default();
         let new = known.diff(&self.indexes.replaced_headers).filter_map(|difference| match difference {
             DiffItem::Add(copy, _) | DiffItem::Update { new: (copy, _), .. } => Some(*copy),
@@ -40,7 +40,7 @@ impl TenantState {
 
     /// Returns the ciphertexts of attributes that nodes must erase since the state `before`, because newer attributes
     /// replaced them.
-    pub fn obsolete_since(&self, before: Option<&Self>) -> BTreeSet<BlobHash> {
+    pub(crate) fn obsolete_since(&self, before: Option<&Self>) -> BTreeSet<BlobHash> {
         let known = before.map(|before| before.indexes.obsolete.clone()).unwrap_or_default();
         let new = known.diff(&self.indexes.obsolete).filter_map(|difference| match difference {
             DiffItem::Add(hash, _) | DiffItem::Update { new: (hash, _), .. } => Some(*hash),
@@ -55,7 +55,7 @@ impl TenantState {
     }
 
     /// Returns true if both states erase the same keys at the same times.
-    pub fn erases_as(&self, other: &Self) -> bool {
+    pub(crate) fn erases_as(&self, other: &Self) -> bool {
         self.indexes.erasures.ptr_eq(&other.indexes.erasures) || self.indexes.erasures == other.indexes.erasures
     }
 

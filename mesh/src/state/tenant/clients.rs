@@ -32,7 +32,7 @@ pub struct Client {
 
 impl Client {
     /// Returns true if a machine may request keys for the client.
-    pub fn has_gateway(&self, gateway: &PrincipalId) -> bool {
+    pub(crate) fn has_gateway(&self, gateway: &PrincipalId) -> bool {
         self.new.gateways.contains(gateway)
     }
 
@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Returns true if the registration has not ended at `now`.
-    pub fn is_valid_at(&self, now: WallTime) -> bool {
+    pub(crate) fn is_valid_at(&self, now: WallTime) -> bool {
         self.new.until.is_none_or(|until| now < until)
     }
 }

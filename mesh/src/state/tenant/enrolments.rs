@@ -414,7 +414,7 @@ impl TenantState {
 
     /// Returns another instance to which the agent's key is bound, or for which `custodian` voted while no key is bound
     /// there. An identity belongs to one machine (I9).
-    pub fn other_instance_of(&self, agent: &PrincipalId, instance: &str, custodian: &NodeId) -> Option<String> {
+    pub(crate) fn other_instance_of(&self, agent: &PrincipalId, instance: &str, custodian: &NodeId) -> Option<String> {
         let others = self.enrolments_of(agent).filter(|(name, _)| *name != instance);
         let mut held = others.filter(|(_, enrolment)| {
             let mine = |claim: &Arc<Claim>| claim.agent == *agent && claim.votes.contains(custodian);

@@ -15,7 +15,7 @@ use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
 
 /// For each destroyed key, the nodes that confirmed its erasure, with the times of their first confirmations.
-pub type Erasures = OrdMap<KeyId, Arc<BTreeMap<NodeId, WallTime>>>;
+pub(crate) type Erasures = OrdMap<KeyId, Arc<BTreeMap<NodeId, WallTime>>>;
 
 impl TenantState {
     /// Updates who erased a key. Confirmations for others than destroyed keys do not count, because one node could name any

@@ -15,7 +15,7 @@ use crate::state::authority::Authority;
 use crate::state::graph::{Graph, Index};
 
 /// The ends of keys, by keyring and key, and those of whole keyrings, which have no key.
-pub type Expiries = OrdMap<(KeyringId, Option<KeyId>), WallTime>;
+pub(crate) type Expiries = OrdMap<(KeyringId, Option<KeyId>), WallTime>;
 
 pub(super) fn as_pairs<S: serde::Serializer>(expiries: &Expiries, s: S) -> Result<S::Ok, S::Error> {
     s.collect_seq(expiries.iter())

@@ -200,7 +200,7 @@ impl TenantState {
 
     /// Returns the generations that a node may still have to open: those that new versions are sealed to, those that
     /// will be once they are attested, and those of live keys' versions with their copies.
-    pub fn needed_generations(&self) -> BTreeSet<GenerationRef> {
+    pub(crate) fn needed_generations(&self) -> BTreeSet<GenerationRef> {
         let everybody = |_: &NodeId| true;
         let open = self.keyrings.values().flat_map(|ring| [ring.current(everybody), ring.awaited(everybody)]);
         let open = open.flatten().map(|generation| generation.id);

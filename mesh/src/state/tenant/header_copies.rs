@@ -57,7 +57,6 @@ impl TenantState {
     }
 
     /// Returns true if the mesh has the headers of several volumes with this key.
-    #[doc(hidden)]
     pub fn has_several_volumes(&self, key: KeyId) -> bool {
         self.header_copies_of(key, None).filter(|change| change.ciphertext.is_some()).nth(1).is_some()
     }

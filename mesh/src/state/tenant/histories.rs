@@ -21,7 +21,7 @@ use crate::state::graph::{Graph, Index};
 const AHEAD: Millis = Millis::seconds(3600);
 
 /// The histories of agents that were reset or forked.
-pub type Histories = OrdMap<PrincipalId, Arc<History>>;
+pub(crate) type Histories = OrdMap<PrincipalId, Arc<History>>;
 
 /// The resets and forks of an agent's receipts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -76,7 +76,7 @@ impl TenantState {
     /// Then only that volume's key is withheld. The others stay available to requests whose own receipts are in order. A
     /// clone that shares the boot, because it has the memory of a running machine, is therefore detected again with each
     /// volume that both open.
-    pub fn is_withheld(&self, agent: &PrincipalId, key: &KeyId, is_known: bool) -> bool {
+    pub(crate) fn is_withheld(&self, agent: &PrincipalId, key: &KeyId, is_known: bool) -> bool {
         let forks = self.histories.get(agent).map(|history| &history.forks[..]).unwrap_or_default();
         let is_one_boot = |fork: &DetectedFork| !fork.known.boot.is_empty() && fork.known.boot == fork.shown.boot;
         self.is_held(agent) && !(is_known && forks.iter().all(|fork| fork.key != *key && is_one_boot(fork)))

@@ -153,7 +153,7 @@ impl TenantState {
     }
 
     /// Returns true if a custodian has not confirmed secrets that another node of the tenant can still give it.
-    pub fn awaits_set_secrets(&self, root: &RootId, custodian: &NodeId) -> bool {
+    pub(crate) fn awaits_set_secrets(&self, root: &RootId, custodian: &NodeId) -> bool {
         self.masks.editions(root).iter().any(|edition| {
             let missing = edition.unconfirmed(custodian);
             let mut others =
@@ -205,7 +205,7 @@ impl TenantState {
     }
 
     /// Returns the sets of each member of `new` if one of a root's committees changed to it, for each edition.
-    pub fn sets_after<'s>(
+    pub(crate) fn sets_after<'s>(
         &'s self,
         root: &'s Root,
         committee: u8,

@@ -151,7 +151,7 @@ impl TenantState {
     }
 
     /// Returns the number of new machines of a fleet for which a custodian has voted in the hour before `now`.
-    pub fn admitted_by(&self, custodian: &NodeId, fleet: &str, now: WallTime) -> usize {
+    pub(crate) fn admitted_by(&self, custodian: &NodeId, fleet: &str, now: WallTime) -> usize {
         let is_counted = |claim: &Arc<Claim>| {
             let admitted = claim.terms.get(custodian).and_then(|term| term.admitted);
             claim.facts.fleet() == Some(fleet) && admitted.is_some_and(|at| now < at.plus(HOUR))

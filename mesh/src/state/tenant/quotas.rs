@@ -34,7 +34,7 @@ impl TenantState {
 
     /// Returns the first quota that the new keys in these statements would exceed. `whole` is an additional limit for
     /// the whole tenant.
-    pub fn exceeded(&self, statements: &[&CheckedStatement], whole: Option<u64>) -> Option<QuotaExceeded> {
+    pub(crate) fn exceeded(&self, statements: &[&CheckedStatement], whole: Option<u64>) -> Option<QuotaExceeded> {
         let mut new: BTreeMap<KeyringId, u64> = BTreeMap::new();
         let mut coming: BTreeMap<KeyringId, NamespaceId> = BTreeMap::new();
         for statement in statements {
@@ -51,7 +51,7 @@ impl TenantState {
     }
 
     /// Returns true if one more key in a keyring would exceed no quota.
-    pub fn has_room_for_key(&self, keyring: KeyringId, whole: Option<u64>) -> bool {
+    pub(crate) fn has_room_for_key(&self, keyring: KeyringId, whole: Option<u64>) -> bool {
         self.exceeded_by(&BTreeMap::from([(keyring, 1)]), &BTreeMap::new(), whole).is_none()
     }
 

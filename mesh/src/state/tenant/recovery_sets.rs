@@ -105,7 +105,6 @@ impl TenantState {
     }
 
     /// Returns the sets of holders that can recover a root after its custodians are lost, unless a custodian dealt falsely.
-    #[doc(hidden)]
     pub fn dealt_sets<'s>(&'s self, root: &'s Root) -> impl Iterator<Item = (&'s StatementId, &'s RecoverySet)> {
         self.sets_with(root, |dealt| dealt.deals.len() >= usize::from(dealt.spec.threshold))
     }
@@ -123,7 +122,6 @@ impl TenantState {
     }
 
     /// Returns true if recovery holders can open a version without any node. `has` returns true for the surviving ciphertexts.
-    #[doc(hidden)]
     pub fn can_recover(&self, key: &Key, version: &KeyVersion, has: impl Fn(&BlobHash) -> bool) -> bool {
         let Some(keyring) = self.keyrings.get(&key.keyring) else { return false };
         let sealed_to = version.wrapped.sealed_to(key.keyring);
@@ -141,7 +139,6 @@ impl TenantState {
     }
 
     /// Returns the needed roots that have lost too many custodians.
-    #[doc(hidden)]
     pub fn lost_roots(&self) -> impl Iterator<Item = &Root> {
         self.needed_roots().filter(|root| self.has_lost_custodians(root))
     }

@@ -114,7 +114,7 @@ impl TenantState {
     }
 
     /// Returns the copies that more lessees have to open before nodes use them, at most one of each lessee for a generation.
-    pub fn unconfirmed_copies<'s>(&'s self, keyring: &'s Keyring) -> impl Iterator<Item = &'s GenerationState> {
+    pub(crate) fn unconfirmed_copies<'s>(&'s self, keyring: &'s Keyring) -> impl Iterator<Item = &'s GenerationState> {
         self.uncopied(keyring).flat_map(move |generation| {
             let mut makers: BTreeSet<NodeId> = BTreeSet::new();
             keyring.present_copies(generation).filter(move |copy| makers.insert(copy.creator))
@@ -122,7 +122,7 @@ impl TenantState {
     }
 
     /// Returns the generations that nodes open with a copy instead.
-    pub fn originals_of<'s>(
+    pub(crate) fn originals_of<'s>(
         &'s self,
         keyring: &'s Keyring,
         copy: &'s GenerationState,
@@ -133,7 +133,7 @@ impl TenantState {
 
     /// Returns the copies in use that some lessees have not opened, although they could read the original. Also returns these
     /// lessees.
-    pub fn unchecked_copies<'s>(
+    pub(crate) fn unchecked_copies<'s>(
         &'s self,
         keyring: &'s Keyring,
     ) -> impl Iterator<Item = (&'s GenerationState, BTreeSet<NodeId>)> {
@@ -167,7 +167,7 @@ impl TenantState {
     }
 
     /// Returns true if a lessee made a copy of a generation under the keyring's present root, confirmed or not.
-    pub fn has_copied(&self, keyring: &Keyring, generation: &GenerationState, lessee: &NodeId) -> bool {
+    pub(crate) fn has_copied(&self, keyring: &Keyring, generation: &GenerationState, lessee: &NodeId) -> bool {
         keyring.equals(generation).any(|copy| copy.is_copy && copy.root.is_none() && copy.creator == *lessee)
     }
 
@@ -276,7 +276,6 @@ impl TenantState {
     }
 
     /// Returns true if admins gave up an older version at least a day ago. It then stays closed, even if other keys keep its root.
-    #[doc(hidden)]
     pub fn has_version_ended(&self, key: &Key, version: &KeyVersion, now: WallTime) -> bool {
         let has_ended = |root: &Root| root.ends_versions && root.erase_after.is_some_and(|after| after <= now);
         self.replaced_root_of(key, version).is_some_and(has_ended)
@@ -312,7 +311,7 @@ impl TenantState {
     }
 
     /// Returns the capsules of generations that are sealed to a root.
-    pub fn capsules_of(&self, root: &RootId) -> impl Iterator<Item = BlobHash> {
+    pub(crate) fn capsules_of(&self, root: &RootId) -> impl Iterator<Item = BlobHash> {
         self.keyrings.values().flat_map(move |keyring| {
             let generations = keyring.generations.iter();
             let sealed = generations.filter(move |generation| generation.root.unwrap_or(keyring.root) == *root);

@@ -131,7 +131,7 @@ impl TenantState {
 
     /// Returns what a lessee of this keyring must know: the proposal of the last block, and restrictions that are in no
     /// block. Returns `None` below level 3.
-    pub fn restrictions_of(&self, keyring: &KeyringId) -> Option<(StatementId, Vec<StatementId>)> {
+    pub(crate) fn restrictions_of(&self, keyring: &KeyringId) -> Option<(StatementId, Vec<StatementId>)> {
         let Restrictions { block, pending } = self.restrictions.as_ref()?;
         let namespace = self.keyrings.get(keyring).map(|keyring| keyring.namespace);
         let enclosing = namespace.map(|namespace| self.enclosing(namespace)).unwrap_or_default();

@@ -232,7 +232,7 @@ impl TenantState {
     }
 
     /// Returns true if some revocations or keys are only in the archive.
-    pub fn has_retired_objects(&self) -> bool {
+    pub(crate) fn has_retired_objects(&self) -> bool {
         self.retired.has_denials() || !self.retired.keys.is_empty()
     }
 

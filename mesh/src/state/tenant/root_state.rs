@@ -7,7 +7,6 @@ use super::{Root, TenantState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum RootState {
     BeingCreated,
     Open,

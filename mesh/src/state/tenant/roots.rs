@@ -158,7 +158,7 @@ impl Root {
 impl RootCommittee {
     /// Returns the custodians whose votes can fix an enrolment and the number of votes needed, given the permanently
     /// `lost` ones.
-    pub fn electors(&self, lost: &BTreeSet<NodeId>) -> (BTreeSet<NodeId>, usize) {
+    pub(crate) fn electors(&self, lost: &BTreeSet<NodeId>) -> (BTreeSet<NodeId>, usize) {
         let needed = self.spec.quorum().to_enrol();
         let left = remaining_electors(&self.spec, lost).filter(|left| left.len() < needed);
         let all = || (self.spec.members.iter().copied().collect(), needed);

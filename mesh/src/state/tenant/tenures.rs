@@ -26,7 +26,6 @@ use crate::state::graph::{Graph, Index};
 
 /// All that decides who gets a key after its owner, or instead of it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Tenure {
     /// See [`TenureId::changes`].
     changes: Option<BlobHash>,
@@ -186,7 +185,7 @@ impl TenantState {
     }
 
     /// Returns a key's present tenure, with the latest mark of an agent in it.
-    pub fn mark_of(&self, key: &Key, agent: PrincipalId) -> MarkStatus {
+    pub(crate) fn mark_of(&self, key: &Key, agent: PrincipalId) -> MarkStatus {
         let tenure = key.tenure.as_deref();
         let restore = self.last_restore.filter(|_| !mutant::is(Mutant::MarkSurvivesRestore));
         let id = TenureId::new(tenure.and_then(|tenure| tenure.changes), restore);

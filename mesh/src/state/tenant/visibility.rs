@@ -172,7 +172,7 @@ impl TenantState {
 
     /// Returns the clients of gateways that a principal may read: those in its [readable
     /// scopes](TenantState::readable_scopes), and those for which it is a gateway.
-    pub fn clients_visible_to(&self, who: &PrincipalId) -> Clients {
+    pub(crate) fn clients_visible_to(&self, who: &PrincipalId) -> Clients {
         let scopes = self.readable_scopes(who);
         let of_keyring = |(keyring, clients): (&KeyringId, &BTreeMap<String, Client>)| {
             let mut seen = clients.clone();

@@ -15,7 +15,7 @@ use crate::state::tenant::Opening;
 const OPENING: Opening<'static> = Opening { launched_by: "deploy", receipt: None, counted: &[], now: WallTime(0) };
 
 /// Returns a tenant with three approvers of a key. One of them, gus, is also the launcher `deploy`.
-pub fn with_approvers() -> (DocumentBuilder, KeyringId, KeyId) {
+pub(crate) fn with_approvers() -> (DocumentBuilder, KeyringId, KeyId) {
     let (mut builder, [payments, _], [ours, _]) = two_namespaces();
     for name in ["eve", "fay", "gus"] {
         builder.propose_and_endorse(&["ann", "bob"], &delegate(name, payments, &[Role::Approver], None));
@@ -53,12 +53,12 @@ fn approvers(builder: &DocumentBuilder, key: KeyId, opening: Opening<'_>) -> Vec
 }
 
 /// Lets the custodians raise the tenant to level 3 with the next block.
-pub fn raise_level(builder: &mut DocumentBuilder, number: u32) {
+pub(crate) fn raise_level(builder: &mut DocumentBuilder, number: u32) {
     raise_level_to(builder, number, Level(3));
 }
 
 /// Lets the admins and the custodians raise the tenant to this level with the next block.
-pub fn raise_level_to(builder: &mut DocumentBuilder, number: u32, level: Level) {
+pub(crate) fn raise_level_to(builder: &mut DocumentBuilder, number: u32, level: Level) {
     if level > Level(3) {
         builder.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(level));
     }

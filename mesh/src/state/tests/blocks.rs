@@ -12,7 +12,7 @@ use crate::state::{Document, Fold, TenantState};
 const VOTERS: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
 /// Returns a tenant with three admins, a root, and a first block with all statements so far.
-pub fn with_first_block(endorsements: u8) -> DocumentBuilder {
+pub(crate) fn with_first_block(endorsements: u8) -> DocumentBuilder {
     let mut builder = DocumentBuilder::tenant(&["ann", "bob", "cem"], endorsements);
     builder.root(&["ann", "bob"], 3, 1);
     agree_on_block(&mut builder, 1);
@@ -26,7 +26,7 @@ pub fn agree_on_block(builder: &mut DocumentBuilder, number: u32) -> StatementId
 }
 
 /// Lets the custodians agree on a block with these statements and their ancestors.
-pub fn settle_after(builder: &mut DocumentBuilder, number: u32, parents: &[StatementId]) -> StatementId {
+pub(crate) fn settle_after(builder: &mut DocumentBuilder, number: u32, parents: &[StatementId]) -> StatementId {
     let word = |act| Body::Block(BlockStatement { number, act });
     let block =
         builder.sign_after(VOTERS[0], parents, &word(BlockMessage::Propose { ballot: 0, block: None, prepared: None }));

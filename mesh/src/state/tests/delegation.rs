@@ -15,7 +15,7 @@ pub fn delegate(name: &str, namespace: NamespaceId, roles: &[Role], until: Optio
 }
 
 /// Returns a tenant with the namespaces `payments` and `other` and a keyring in each.
-pub fn two_namespaces() -> (DocumentBuilder, [NamespaceId; 2], [KeyringId; 2]) {
+pub(crate) fn two_namespaces() -> (DocumentBuilder, [NamespaceId; 2], [KeyringId; 2]) {
     let mut builder = with_first_block(2);
     let namespaces = ["payments", "other"].map(|name| builder.namespace("ann", None, name));
     let [payments, other] = namespaces;

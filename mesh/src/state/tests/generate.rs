@@ -57,7 +57,7 @@ pub struct Plan {
 }
 
 /// Returns plans for a tenant whose custodians agree on blocks.
-pub fn plans_with_blocks() -> impl Strategy<Value = Plan> {
+pub(crate) fn plans_with_blocks() -> impl Strategy<Value = Plan> {
     (plans(Kind::Tenant), 3..9_usize).prop_map(|(plan, every)| Plan { furnished: true, blocks: Some(every), ..plan })
 }
 

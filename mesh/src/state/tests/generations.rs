@@ -44,7 +44,7 @@ fn sealed_to(generation: GenerationRef, word: &str) -> WrappedVersion {
 }
 
 /// Creates a key `word` whose first version is sealed to a generation.
-pub fn make_key(generation: GenerationRef, word: &str) -> Body {
+pub(crate) fn make_key(generation: GenerationRef, word: &str) -> Body {
     let (nonce, version) = (nonce(word), sealed_to(generation, word));
     Body::CreateKey(NewKey { nonce, keyring: generation.keyring, name: word.to_owned(), version, owner: None })
 }

@@ -8,7 +8,7 @@ use super::blocks::{agree_on_block, now, with_first_block};
 use super::document_builder::*;
 
 /// Lets the custodians agree on a block that raises the document to this level, if its admins permit that.
-pub fn agree_on_level(builder: &mut DocumentBuilder, number: u32, level: Level) {
+pub(crate) fn agree_on_level(builder: &mut DocumentBuilder, number: u32, level: Level) {
     let word = |act| Body::Block(BlockStatement { number, act });
     let block = builder.sign(NODES[0], &word(BlockMessage::Raise { ballot: 0, level }));
     for act in [BlockMessage::Prepare { ballot: 0, block }, BlockMessage::Commit { ballot: 0, block }] {

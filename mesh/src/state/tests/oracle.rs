@@ -31,7 +31,7 @@ pub struct Facts<'s> {
 
 /// A denial that lost its effect without an excuse.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Undone {
+pub(crate) struct Undone {
     /// The denial.
     pub denial: StatementId,
     /// Its kind.
@@ -109,7 +109,7 @@ impl<'s> Facts<'s> {
     }
 
     /// Returns true if anything could have ended the effect of `denial`.
-    pub fn is_excused(&self, denial: StatementId) -> bool {
+    pub(crate) fn is_excused(&self, denial: StatementId) -> bool {
         let statement = self.statements[&denial];
         if self.is_lifted(denial) {
             return true;
@@ -134,7 +134,7 @@ impl<'s> Facts<'s> {
     }
 
     /// Returns true if founders granted and revoked the same thing concurrently.
-    pub fn has_concurrent_grant_and_revocation(&self, founders: &[PrincipalId]) -> bool {
+    pub(crate) fn has_concurrent_grant_and_revocation(&self, founders: &[PrincipalId]) -> bool {
         let concurrent = |a, b| !self.saw(a, b) && !self.saw(b, a);
         let by_founders = || self.bodies().filter(|(_, author, _)| founders.contains(author));
         by_founders().any(|(denial, _, denied)| {
@@ -152,7 +152,7 @@ impl<'s> Facts<'s> {
     }
 
     /// Returns true if a founder who was removed has a statement concurrent with the removal.
-    pub fn has_removed_author_outside(&self, state: &DocumentState, founders: &[PrincipalId]) -> bool {
+    pub(crate) fn has_removed_author_outside(&self, state: &DocumentState, founders: &[PrincipalId]) -> bool {
         founders.iter().filter(|who| !is_admin(state, who)).any(|who| {
             let removals = self.removals_of(*who).filter(|(_, is_suspension)| !is_suspension).map(|(id, _)| id);
             let acts: Vec<StatementId> =

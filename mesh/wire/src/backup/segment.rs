@@ -31,7 +31,6 @@ pub const SEGMENT_BYTES: usize = SEALED_PART_BYTES + HEADER_BYTES + 1024;
 /// The kind of data in a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 #[cbor(index_only)]
-#[non_exhaustive]
 pub enum Series {
     /// Statements and ciphertexts. Each run has all that its node stores.
     #[n(0)]
@@ -46,7 +45,6 @@ pub enum Series {
 
 /// The name of a run. Runs are ordered by their start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-#[non_exhaustive]
 pub struct RunId {
     /// The time of its start, by the node's clock.
     #[n(0)]
@@ -76,7 +74,6 @@ impl RunId {
 
 /// The signed part of a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct Label {
     #[n(0)]
     pub run: RunId,
@@ -105,7 +102,6 @@ impl Signable for Label {
 
 /// An object in a segment.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub enum Entry {
     #[n(0)]
     Statement(#[cbor(n(0), with = "minicbor::bytes")] Vec<u8>),
@@ -218,7 +214,6 @@ pub fn is_list_name(name: &str) -> bool {
 
 /// The reason why a segment cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SegmentError {
     #[error("it is truncated, or not a segment")]
     Malformed,

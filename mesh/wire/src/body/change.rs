@@ -13,7 +13,6 @@ const STEP: u32 = 101;
 
 /// One decision of a change.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct Step {
     /// The previous step, or for the first one, the last block that its author had read. It is also a parent of the statement.
     #[n(0)]
@@ -47,7 +46,6 @@ fn decode_decision<C>(decoder: &mut Decoder<'_>, context: &mut C) -> Result<Box<
 
 /// The end of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct ChangeProposal {
     /// The last step. It is also a parent of the statement.
     #[n(0)]
@@ -68,7 +66,6 @@ impl ChangeProposal {
 
 /// An object that steps can change. Nodes check the order of steps, so the order of variants and fields must not change.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-#[non_exhaustive]
 pub enum Target {
     #[n(0)]
     Quota(#[n(0)] Scope),

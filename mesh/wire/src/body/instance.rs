@@ -184,7 +184,6 @@ pub struct Revocation {
 
 /// Agents whose instance another agent may take.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct ReplacedAgents {
     #[n(0)]
     pub instance: InstanceName,

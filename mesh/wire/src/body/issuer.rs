@@ -133,7 +133,7 @@ pub struct TokenRule {
 
 impl TokenRule {
     /// The claims that identify a workload. A rule needs one, because public issuers sign tokens for all their customers.
-    pub const IDENTIFYING: [&str; 3] = ["sub", "repository_id", "project_id"];
+    pub(crate) const IDENTIFYING: [&str; 3] = ["sub", "repository_id", "project_id"];
 
     /// Checks every limit that needs no state.
     pub fn check(&self) -> Result<(), BodyError> {

@@ -248,7 +248,6 @@ fn claimed_id(domain: &str, document: &DocumentId, author: &PrincipalId, nonce: 
 
 /// Statements of one author that deactivated keys, or marked them as compromised.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct Deactivations {
     #[n(0)]
     pub author: PrincipalId,

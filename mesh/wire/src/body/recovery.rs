@@ -142,7 +142,6 @@ pub struct DenialWaiver {
 
 /// The continuous backup that must have a version before it gets a key slot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct BackupRequirement {
     /// The index of the committee whose custodians write it. In a root without that committee, all custodians do.
     #[n(0)]

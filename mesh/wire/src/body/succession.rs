@@ -11,7 +11,6 @@ use crate::time::{Millis, WallTime};
 
 /// A fleet's rule that a member with a disk inherits its key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Inheritance {
     #[n(0)]
     pub fleet: String,
@@ -33,7 +32,6 @@ impl Inheritance {
 
 /// Identifies the time since a key was last assigned, transferred, lent or restored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct TenureId {
     /// The hash of all assignments, transfers and loans of the key; absent before the first one.
     #[n(0)]
@@ -51,7 +49,6 @@ impl TenureId {
 
 /// An owner's word on which secret its disk has. Of an agent's marks in one tenure, the latest counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Mark {
     #[n(0)]
     pub key: KeyId,
@@ -78,7 +75,6 @@ impl Signable for Mark {
 
 /// A mark with its agent's signature.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
 pub struct SignedMark {
     #[n(0)]
     pub mark: Mark,
@@ -101,7 +97,6 @@ impl SignedMark {
 
 /// A machine with its agent.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Party {
     #[n(0)]
     pub machine: Owner,
@@ -117,7 +112,6 @@ impl Party {
 
 /// A custodian's vote that a successor inherits a key. All fields follow from one claim, so only the votes on it add up.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Transfer {
     #[n(0)]
     pub key: KeyId,
@@ -151,7 +145,6 @@ impl Transfer {
 
 /// Lets a machine get a key like its owner until a time. A later loan to the same machine replaces it.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Loan {
     #[n(0)]
     pub key: KeyId,

@@ -13,8 +13,6 @@ const FIRST_VOTES: usize = 2;
 
 /// The query of `GET /v1/membership`. Nodes of earlier versions read only `since`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct HistoryQuery {
     /// The block of the last roster that the client verified; 0 if it knows only the mesh id.
     pub since: Option<u32>,
@@ -69,7 +67,6 @@ impl MemberHistory {
     }
 
     /// Does the same as [`MemberHistory::add_to`] for a whole query.
-    #[doc(hidden)]
     pub fn answer(&self, membership: &mut Membership, query: HistoryQuery) {
         let first_restore = self.operators.iter().find(|known| query.restored && !known.list.restores.is_empty());
         let selected = match (first_restore, query.since) {

@@ -282,7 +282,6 @@ impl Members {
     ///
     /// # Errors
     /// [`RosterError`].
-    #[doc(hidden)]
     pub fn follow_with(
         self,
         pin: Option<&RosterPin>,

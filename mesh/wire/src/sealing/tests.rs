@@ -167,17 +167,6 @@ fn sealing_is_deterministic_for_given_randomness() {
 }
 
 #[test]
-fn a_key_of_32_bytes_opens_into_locked_memory() {
-    let mut rng = rng();
-    let secret = SealingSecret::random(&mut rng);
-    let key = Secret32::random(&mut rng);
-    let sealed = seal_to(&secret.public(), b"i", b"a", key.expose_secret(), &mut rng);
-    assert!(open_secret_with(&secret, b"i", b"a", &sealed).expect("32 bytes").ct_eq(&key));
-    let short = seal_to(&secret.public(), b"i", b"a", b"short", &mut rng);
-    assert_eq!(open_secret_with(&secret, b"i", b"a", &short).err(), Some(SealError::Refused));
-}
-
-#[test]
 fn data_at_rest_opens_only_at_its_own_location() {
     let mut rng = rng();
     let (key, other) = (Secret32::random(&mut rng), Secret32::random(&mut rng));

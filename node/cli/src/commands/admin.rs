@@ -48,7 +48,7 @@ lifted.")]
 }
 
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The admin, by name or id
     #[arg(value_name = "NAME|ID")]
     who: String,
@@ -58,7 +58,7 @@ pub struct Target {
 
 /// An admin to suspend.
 #[derive(Debug, Args)]
-pub struct Suspension {
+pub(crate) struct Suspension {
     /// The admin, by name or id
     #[arg(value_name = "NAME|ID")]
     who: String,

@@ -65,7 +65,7 @@ A machine that already has its key keeps it. To block other people's approvals, 
 
 /// A decision of an approver.
 #[derive(Debug, Args)]
-pub struct ApprovalArgs {
+pub(crate) struct ApprovalArgs {
     /// The instance, as in `approval list`
     instance: String,
     /// Decide only for this key, by path or id, instead of all keys for which the machine waits

@@ -28,7 +28,7 @@ Examples:
 
 The first backup creates a key that opens backups, in a directory next to the context. Move that key offline, and leave its
 card there. Without the key, the command cannot check the backup, and says so.")]
-pub struct Backup {
+pub(crate) struct Backup {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
@@ -84,7 +84,7 @@ Examples:
   keymesh backup require --off
 
 Commands that add a key slot then wait, usually for a few seconds. While too few custodians can write their backups, no machine gets
-a new volume. Existing volumes still open. Gateways and agents of earlier versions do not wait.")]
+a new volume. Existing volumes still open.")]
     Require(require::Require),
     /// Open a backup completely, check everything in it, and show what it contains
     #[command(after_help = "\

@@ -54,7 +54,7 @@ One admin is enough. Custodians refuse the client as soon as they know the revoc
 
 /// A registered client.
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The client's keyring, by path or id
     #[arg(value_name = "NAMESPACE/KEYRING")]
     keyring: String,

@@ -1,6 +1,6 @@
 //! `keymesh context`: manages the mesh, doors, key file and tenant that later commands use.
 
-pub mod invitation;
+pub(crate) mod invitation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ no rights; those come from the operators who founded the mesh or added the user.
 
 /// The values to save.
 #[derive(Debug, Default, Args)]
-pub struct Set {
+pub(crate) struct Set {
     /// Use the mesh with this id
     #[arg(long, value_name = "MESH-ID")]
     mesh: Option<MeshId>,

@@ -76,7 +76,7 @@ Examples:
 Every machine that matches can enrol with the same file, and create keys of its own. So can every person who may launch such a
 machine. AWS and Google need `keymesh issuer trust` first, and AWS and Azure `keymesh evidence trust`. Other admins agree to all of
 it at once, with `keymesh approve`.")]
-pub struct Add {
+pub(crate) struct Add {
     /// The fleet's name
     fleet: String,
     /// Admit machines of this account: aws:ACCOUNT, gcp:PROJECT or azure:SUBSCRIPTION

@@ -24,7 +24,7 @@ No machine gets a key, so volumes do not open after a restart. Open volumes stay
 hour. If a second admin runs the same command in this time, the halt stays until more than half of the admins lift it. With
 --mesh, it has no effect until a second operator runs the command."
 )]
-pub struct Halt {
+pub(crate) struct Halt {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]

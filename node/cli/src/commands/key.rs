@@ -193,7 +193,7 @@ Examples:
 /// Rotate keys.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("several").args(["due", "older_than"]))]
-pub struct Rotate {
+pub(crate) struct Rotate {
     /// The key, by path or id
     #[arg(required_unless_present_any = ["due", "older_than"], conflicts_with_all = ["due", "older_than"])]
     key: Option<String>,
@@ -230,7 +230,7 @@ pub struct Rotate {
 
 /// The keys to adopt.
 #[derive(Debug, Args)]
-pub struct Adopt {
+pub(crate) struct Adopt {
     /// Adopt the keys that this person created without the right to do so
     #[arg(long, value_name = "NAME|ID")]
     by: String,
@@ -244,7 +244,7 @@ pub struct Adopt {
 /// The end of a key or keyring.
 #[derive(Debug, Clone, Copy, Args)]
 #[group(id = "end", required = true, multiple = false)]
-pub struct End {
+pub(crate) struct End {
     /// Release it until this time: a UTC time such as 2027-06-30, or a duration such as 90d
     #[arg(long, value_name = "TIME")]
     on: Option<TimeInput>,
@@ -262,14 +262,14 @@ impl End {
 
 /// A key that already exists.
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The key, by path or id
     key: String,
 }
 
 /// A key that will no longer be released.
 #[derive(Debug, Args)]
-pub struct Ending {
+pub(crate) struct Ending {
     /// The key, by path or id
     key: String,
     #[command(flatten)]

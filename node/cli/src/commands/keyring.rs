@@ -69,14 +69,14 @@ An earlier end applies at once. A later one, or none, needs endorsements. Machin
 
 /// A keyring.
 #[derive(Debug, Args)]
-pub struct Target {
+pub(crate) struct Target {
     /// The keyring, by path or id
     keyring: String,
 }
 
 /// A keyring to create.
 #[derive(Debug, Args)]
-pub struct Create {
+pub(crate) struct Create {
     /// Namespace and name, such as payments/volumes
     path: String,
     /// Select the custody class of its keys
@@ -93,7 +93,7 @@ pub struct Create {
 
 /// The keyrings to rotate.
 #[derive(Debug, Args)]
-pub struct Rotate {
+pub(crate) struct Rotate {
     /// Rotate keyrings whose newest generation is older than this, such as 365d
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     older_than: Millis,
@@ -107,7 +107,7 @@ pub struct Rotate {
 
 /// The custody class of a keyring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Class {
+pub(crate) enum Class {
     /// Opened by a quorum once per lease.
     Leased,
     /// Opened by a quorum for each release.

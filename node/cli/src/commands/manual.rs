@@ -24,7 +24,7 @@ const TIMEOUT: Millis = Millis::seconds(2);
 const MAX_READ: usize = 2000;
 
 /// Returns the script with which a shell completes commands.
-pub fn completions(shell: Shell) -> Output {
+pub(crate) fn completions(shell: Shell) -> Output {
     let script = keymesh_manual::completions(&crate::definition(), shell);
     let json = json!({"script": script});
     Output::new(script, json)

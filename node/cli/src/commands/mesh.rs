@@ -31,19 +31,19 @@ Every node needs the genesis file (`keymesh node init --genesis`). It is not sec
     Voters(voters::Voters),
     /// Declare voters permanently lost, so that the others decide without them
     Lost(voters::Lost),
-    /// Propose to adopt the rules of this version, with which earlier versions stop working
+    /// Propose to raise a mesh of an earlier version to the rules of this one
     #[command(after_help = "\
 Example:
   keymesh mesh upgrade --as ann.key
 
-More than half of the operators have to agree. Nodes and command lines of earlier versions then stop working with the mesh.
-Agents and gateways continue. Each tenant has its own rules: see `keymesh tenant upgrade`.")]
+More than half of the operators have to agree. Until then, they can change nodes, but not add operators.
+Each tenant has its own rules: see `keymesh tenant upgrade`.")]
     Upgrade(Consent),
 }
 
 /// A mesh to create.
 #[derive(Debug, Args)]
-pub struct Found {
+pub(crate) struct Found {
     /// Name the mesh
     #[arg(long, value_parser = new_name)]
     name: String,

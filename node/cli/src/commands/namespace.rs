@@ -51,7 +51,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
 
 /// A maximum number of keys, or no limit.
 #[derive(Debug, Clone, Copy)]
-pub struct QuotaValue(Option<u64>);
+pub(crate) struct QuotaValue(Option<u64>);
 
 fn quota_value(text: &str) -> Result<QuotaValue, String> {
     match trim_copied(text).to_lowercase().as_str() {
@@ -66,7 +66,7 @@ fn quota_value(text: &str) -> Result<QuotaValue, String> {
 Examples:
   keymesh rename payments/volumes/web-1 web-primary --as ann.key
   keymesh rename ring_51f0… volumes-b          # resolves an ambiguous name")]
-pub struct Rename {
+pub(crate) struct Rename {
     /// Namespace, keyring or key, by path or id
     object: String,
     /// New name

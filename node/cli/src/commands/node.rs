@@ -2,10 +2,10 @@
 
 mod add;
 mod backups;
-pub mod can_restart;
+pub(crate) mod can_restart;
 pub mod directory;
-pub mod hardware;
-pub mod protect;
+pub(crate) mod hardware;
+pub(crate) mod protect;
 mod replace;
 mod report;
 
@@ -127,7 +127,7 @@ A node votes on changes of the mesh until more than half of the operators have r
 
 /// A node to set up.
 #[derive(Debug, Args)]
-pub struct InitArgs {
+pub(crate) struct InitArgs {
     /// Create the node's files in this directory
     #[arg(long)]
     pub dir: PathBuf,
@@ -193,7 +193,7 @@ impl InitArgs {
     }
 
     /// Returns the protection of the key. Offers one to a user who did not choose it.
-    pub fn protection(&self, env: &Env) -> Result<Option<NewProtection>, AdminError> {
+    pub(crate) fn protection(&self, env: &Env) -> Result<Option<NewProtection>, AdminError> {
         match self.protect_with {
             Some(method) => self.secret.read(env, method, &self.name).map(Some),
             None if self.secret != SecretArgs::default() => {

@@ -16,7 +16,7 @@ use crate::output::Output;
 /// List pending proposals.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  keymesh pending\n  keymesh pending --tenant acme")]
-pub struct Proposals {
+pub(crate) struct Proposals {
     #[command(subcommand)]
     command: Option<Command>,
 }

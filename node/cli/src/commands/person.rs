@@ -78,7 +78,7 @@ Example:
 The file becomes an OpenSSH private key, with its public key next to it. Then
   ssh-add ann.key             an SSH agent signs, and you type the passphrase once
   ssh-keygen -p -f ann.key    another passphrase
-Copies of the old file still work without a passphrase. Versions up to 0.1.0 cannot read the new format.")]
+Copies of the old file still work without a passphrase.")]
     Protect {
         /// The key file
         file: PathBuf,

@@ -43,7 +43,7 @@ Examples:
 
 The plan names the nodes and custodians, the commands that build the mesh, and the failures that it survives. If your wishes
 are impossible, the error names the nearest possible ones.")]
-pub struct Wanted {
+pub(crate) struct Wanted {
     /// Read the answers from this file instead of asking
     #[arg(long, value_name = "FILE")]
     answers: Option<PathBuf>,

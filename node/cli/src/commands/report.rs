@@ -24,7 +24,7 @@ const ACCESS_UNTIL: &str = "Show who could open a key at any time before this on
 /// The flags of reports about the past.
 #[derive(Debug, Args)]
 #[command(mut_arg("since", |since| since.help(SINCE)))]
-pub struct Past {
+pub(crate) struct Past {
     #[command(flatten)]
     period: PeriodArgs,
     #[command(flatten)]
@@ -34,7 +34,7 @@ pub struct Past {
 /// The flags of reports about access, which is that of the present without `--until`.
 #[derive(Debug, Args)]
 #[command(mut_arg("since", |since| since.help(SINCE)), mut_arg("until", |until| until.help(ACCESS_UNTIL)))]
-pub struct Present {
+pub(crate) struct Present {
     #[command(flatten)]
     period: PeriodArgs,
     #[command(flatten)]

@@ -27,7 +27,7 @@ previous nodes permanently, signs your newer revocations again, and lets the rec
 
 Every operator and admin runs it with the same invites, on the usual computer. It does what your key may do, and prints who is next.
 Repeat it until it prints `is restored`; before that, it exits with 1. To test a backup, use `keymesh backup test`.")]
-pub struct Restore {
+pub(crate) struct Restore {
     /// Invites of all restored nodes, as written by `keymesh backup restore`
     #[arg(required = true, value_name = "INVITE")]
     invites: Vec<PathBuf>,

@@ -59,7 +59,7 @@ roles end with the delegator's own. Approvals by a delegator and by those who go
 
 /// Manage launchers.
 #[derive(Debug, Subcommand)]
-pub enum LauncherCommand {
+pub(crate) enum LauncherCommand {
     /// Propose to register a launcher; its tickets let instances enrol, and policies refer to it by name
     #[command(after_help = "Example:\n  keymesh launcher add deploy=deploy.key --as ann.key")]
     Add {
@@ -90,7 +90,7 @@ pub struct Place {
 
 /// A role, as written on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RoleWord {
+pub(crate) enum RoleWord {
     /// Creates keyrings and keys in the scope and changes their states.
     NamespaceAdmin,
     /// Signs launch tickets.
@@ -140,7 +140,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
 }
 
 /// Runs a subcommand of `keymesh launcher`.
-pub fn run_launcher(env: &Env, command: LauncherCommand) -> Result<Output, AdminError> {
+pub(crate) fn run_launcher(env: &Env, command: LauncherCommand) -> Result<Output, AdminError> {
     match command {
         LauncherCommand::Add { who, place } => grant(env, &who, &[Role::Launcher], &place, None),
         LauncherCommand::Revoke { who, place } => revoke(env, &who, &[Role::Launcher], &place),

@@ -136,7 +136,7 @@ interruption, run the same command again. If enough custodians are left, use `ke
 
 /// A root to propose.
 #[derive(Debug, Args)]
-pub struct Create {
+pub(crate) struct Create {
     /// Add a committee, as in "3 of n1 n2 n3 n4 n5" or "own: 2 of c1 c2 c3, faults 0"; all committees are needed to
     /// open the root
     #[arg(long = "committee", value_name = "T of NODE ...", conflicts_with_all = ["custodians", "threshold", "faults"])]

@@ -19,7 +19,7 @@ Example:
   keymesh run --config /var/lib/keymesh/node/node.toml
 
 Runs until it receives SIGTERM or SIGINT. After a restart, the node needs no manual step.")]
-pub struct Run {
+pub(crate) struct Run {
     /// Read the node's configuration, as written by `keymesh node init`, from FILE
     #[arg(long, value_name = "FILE")]
     config: PathBuf,

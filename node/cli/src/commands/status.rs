@@ -21,7 +21,7 @@ A terminal shows a summary; files and pipes get the details, too. With more than
 and lists only the nodes that need attention.
 
 Exits with 4 if no node answers. Without --check, it otherwise exits with 0, whatever it finds.")]
-pub struct Show {
+pub(crate) struct Show {
     /// Show connections, leases and digests, every node, and every document at every node, even where all agree
     #[arg(long)]
     all: bool,

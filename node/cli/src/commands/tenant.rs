@@ -54,15 +54,13 @@ and providers.")]
         #[arg(long, value_name = "M")]
         endorsements: u8,
     },
-    /// Propose to adopt the rules of this version, with which earlier versions stop working
+    /// Propose to raise a tenant of an earlier version to the rules of this one
     #[command(after_help = "\
-Examples:
+Example:
   keymesh tenant upgrade acme --as ann.key
-  keymesh version                                   # shows the level of this command line
 
-A tenant on nodes of an earlier version keeps the rules of that version until more than half of its admins agree. Nodes and
-command lines of earlier versions then stop working with it. Agents and gateways continue. New tenants begin with the newest
-rules.")]
+More than half of the admins have to agree. Until then, keys open, and admins can revoke and repair, but make no other change.
+New tenants begin with the newest rules.")]
     Upgrade {
         /// Tenant, by name or id [default: that of --tenant or the context]
         name: Option<String>,
@@ -157,7 +155,7 @@ only if no one else controls it. For a single cloud, see `keymesh root accept-pr
 
 /// A tenant to create.
 #[derive(Debug, Args)]
-pub struct Create {
+pub(crate) struct Create {
     /// Name of the tenant
     #[arg(value_parser = new_name)]
     name: String,

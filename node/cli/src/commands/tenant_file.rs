@@ -23,7 +23,7 @@ Examples:
 
 It never destroys a key, undoes a revocation, or changes admins or roots. The exit status is 0 if everything is in effect, 7 if
 something waits or --check finds a difference, and 1 if a step failed or needs another command.")]
-pub struct Apply {
+pub(crate) struct Apply {
     /// The tenant's file; `keymesh export` writes a first one
     file: PathBuf,
     /// Show the differences and their effects, and change nothing
@@ -39,7 +39,7 @@ pub struct Apply {
     consent: Consent,
 }
 
-pub fn apply(env: &Env, Apply { file, check, markdown, prune, consent }: &Apply) -> Result<Output, AdminError> {
+pub(crate) fn apply(env: &Env, Apply { file, check, markdown, prune, consent }: &Apply) -> Result<Output, AdminError> {
     let difference = tenant_file::compare(env, file, if *prune { Extras::Prune } else { Extras::Keep })?;
     let mut result = difference.describe();
     if !check && difference.has_operations() {
@@ -72,7 +72,7 @@ fn as_markdown(report: &str) -> String {
     format!("### keymesh apply\n\n{fence}diff\n{text}\n{fence}")
 }
 
-pub fn export(env: &Env) -> Result<Output, AdminError> {
+pub(crate) fn export(env: &Env) -> Result<Output, AdminError> {
     Ok(Output::summary(&tenant_file::export(env)?))
 }
 

@@ -44,7 +44,7 @@ ticket that names nothing can enrol an instance of any account, so let policies 
 /// A ticket to sign.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("for").args(["instance", "agent", "new_instance"]).required(true).multiple(true))]
-pub struct Issue {
+pub(crate) struct Issue {
     /// Issue it for this instance, such as aws:123456789012:i-0abc
     #[arg(long, value_name = "ID", value_parser = names::instance)]
     instance: Option<String>,

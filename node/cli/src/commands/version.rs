@@ -18,7 +18,7 @@ const FORMATS: [(&str, u64); 3] =
     [("level", LEVEL.0 as u64), ("configuration", config::VERSION), ("store", redb_store::SCHEMA)];
 
 /// The text of `keymesh --version`.
-pub static LONG: LazyLock<String> = LazyLock::new(|| version::long(&FORMATS));
+pub(crate) static LONG: LazyLock<String> = LazyLock::new(|| version::long(&FORMATS));
 
 /// Returns the version of this program.
 pub fn show() -> Output {

@@ -42,18 +42,18 @@ pub fn answer(question: &str) -> Result<String, AdminError> {
 }
 
 /// Returns true if a user typed the command and can answer.
-pub fn is_asked(env: &Env) -> bool {
+pub(crate) fn is_asked(env: &Env) -> bool {
     !env.is_json() && is_interactive()
 }
 
 /// Returns the spelling for a command that shows a machine to the user and asks.
-pub fn spelling(env: &Env) -> Spelling {
+pub(crate) fn spelling(env: &Env) -> Spelling {
     if is_asked(env) { Spelling::Start } else { Spelling::Whole }
 }
 
 /// The flag to skip the confirmation of commands that show what will be lost.
 #[derive(Debug, Clone, Copy, Default, Args)]
-pub struct Consent {
+pub(crate) struct Consent {
     /// Do not ask for confirmation; keymesh asks only at a terminal
     #[arg(long)]
     yes: bool,
@@ -61,27 +61,27 @@ pub struct Consent {
 
 impl Consent {
     /// For a step of a command that has asked already.
-    pub const GIVEN: Self = Self { yes: true };
+    pub(crate) const GIVEN: Self = Self { yes: true };
 
     /// Returns true if [`Consent::ask`] asks.
-    pub fn is_asked(self, env: &Env) -> bool {
+    pub(crate) fn is_asked(self, env: &Env) -> bool {
         !self.yes && is_asked(env)
     }
 
     /// Shows the impact of a plan, asks if it has one, and applies it. The JSON of the result contains the plan.
-    pub fn apply<T: Render>(self, env: &Env, mut plan: Plan<T>) -> Result<Output, AdminError> {
+    pub(crate) fn apply<T: Render>(self, env: &Env, mut plan: Plan<T>) -> Result<Output, AdminError> {
         self.agree(env, &mut plan)?;
         let consequences = plan.consequences().clone();
         Ok(planned_output(&plan.apply(env)?, &consequences))
     }
 
     /// Like [`Consent::apply`], for each step of a procedure. The JSON contains the changes of all steps.
-    pub fn follow<T: Render>(self, env: &mut Env, procedure: Procedure<T>) -> Result<Output, AdminError> {
+    pub(crate) fn follow<T: Render>(self, env: &mut Env, procedure: Procedure<T>) -> Result<Output, AdminError> {
         self.finish(env, procedure).map(|(result, all)| planned_output(&result, &all))
     }
 
     /// Like [`Consent::follow`], for a command that continues with the result.
-    pub fn finish<T>(self, env: &mut Env, procedure: Procedure<T>) -> Result<(T, Consequences), AdminError> {
+    pub(crate) fn finish<T>(self, env: &mut Env, procedure: Procedure<T>) -> Result<(T, Consequences), AdminError> {
         let mut all = Consequences::default();
         let result = procedure.finish(env, |env, step| {
             let plan = step.plan();
@@ -94,7 +94,7 @@ impl Consent {
     }
 
     /// Shows the impact of a plan, and asks if it has one.
-    pub fn agree<T>(self, env: &Env, plan: &mut Plan<T>) -> Result<(), AdminError> {
+    pub(crate) fn agree<T>(self, env: &Env, plan: &mut Plan<T>) -> Result<(), AdminError> {
         let mut lines = Vec::new();
         if let Some(tolerance) = &plan.consequences().tolerance {
             env.progress(tolerance.table());
@@ -114,7 +114,7 @@ impl Consent {
     }
 
     /// Lets a user confirm each recovery holder in these proposals, because their author chose the names.
-    pub fn confirm_holders(self, env: &Env, proposals: &[String]) -> Result<(), AdminError> {
+    pub(crate) fn confirm_holders(self, env: &Env, proposals: &[String]) -> Result<(), AdminError> {
         if !self.is_asked(env) {
             return Ok(());
         }
@@ -143,12 +143,12 @@ impl Consent {
 }
 
 /// Applies a plan of a command that never asks.
-pub fn apply<T: Render>(env: &Env, plan: Plan<T>) -> Result<Output, AdminError> {
+pub(crate) fn apply<T: Render>(env: &Env, plan: Plan<T>) -> Result<Output, AdminError> {
     Consent::GIVEN.apply(env, plan)
 }
 
 /// Renders a result, with its plan in the JSON.
-pub fn planned_output(result: &impl Render, consequences: &Consequences) -> Output {
+pub(crate) fn planned_output(result: &impl Render, consequences: &Consequences) -> Output {
     let mut output = Output::of(result, Detail::Summary);
     if let Some(fields) = output.json.as_object_mut() {
         fields.insert("plan".to_owned(), to_json(consequences));

@@ -18,7 +18,7 @@ use crate::output::advice;
 /// Flags that every command accepts. Each has an explicit id, because clap distinguishes them from a command's own
 /// arguments by id.
 #[derive(Debug, Clone, Default, Args)]
-pub struct Flags {
+pub(crate) struct Flags {
     /// Read mesh, nodes, key file and tenant from this context [default: ~/.config/keymesh/context.toml, or
     /// $KEYMESH_CONTEXT]
     #[arg(id = "context-file", long = "context", global = true, value_name = "FILE", help_heading = "Global options")]
@@ -56,7 +56,7 @@ impl Flags {
 
 /// The user who runs the command.
 #[derive(Debug, Clone, Copy)]
-pub struct Terminal;
+pub(crate) struct Terminal;
 
 impl User for Terminal {
     fn progress(&self, text: &str) {

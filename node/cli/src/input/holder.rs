@@ -9,7 +9,7 @@ use keymesh_client::passphrase_input::{self, PassphraseError};
 use keymesh_wire::carried::CarriedText;
 
 /// Reads a holder's key from a file, or from standard input for `-`. Without a file, asks for the written key.
-pub fn read_secret(file: Option<&Path>) -> Result<HolderSecret, AdminError> {
+pub(crate) fn read_secret(file: Option<&Path>) -> Result<HolderSecret, AdminError> {
     file.filter(|path| *path != Path::new("-")).map_or(Ok(()), ensure_private)?;
     let typed = match file {
         Some(path) => passphrase_input::from_file(path),

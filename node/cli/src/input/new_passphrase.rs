@@ -18,7 +18,7 @@ pub fn ask() -> Result<SecretBytes, AdminError> {
 ///
 /// # Errors
 /// As [`ask`].
-pub fn ask_for_optional(question: &str) -> Result<Option<SecretBytes>, AdminError> {
+pub(crate) fn ask_for_optional(question: &str) -> Result<Option<SecretBytes>, AdminError> {
     passphrase_input::optional_at_terminal(question).map_err(unanswered)?.map(repeated).transpose()
 }
 
@@ -43,7 +43,7 @@ fn unanswered(error: PassphraseError) -> AdminError {
 ///
 /// # Errors
 /// `ErrorKind::Usage`.
-pub fn ensure_long(passphrase: &SecretBytes) -> Result<(), AdminError> {
+pub(crate) fn ensure_long(passphrase: &SecretBytes) -> Result<(), AdminError> {
     let line = without_line_end(passphrase.expose_secret());
     let length = std::str::from_utf8(line).map_or(line.len(), |text| text.chars().count());
     if length >= MIN_CHARACTERS {

@@ -5,7 +5,7 @@ use keymesh_admin::text::page::PageRequest;
 
 /// The page of a long list to return. Without a flag, this is the whole list.
 #[derive(Debug, Clone, Default, Args)]
-pub struct PageArgs {
+pub(crate) struct PageArgs {
     /// List at most N entries, by id; the output shows how to continue
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,

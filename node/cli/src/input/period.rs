@@ -5,7 +5,7 @@ use keymesh_admin::text::period::{Bound, Period};
 
 /// The period to cover. Without a flag, it has no bound on that side.
 #[derive(Debug, Clone, Copy, Default, Args)]
-pub struct PeriodArgs {
+pub(crate) struct PeriodArgs {
     /// Show only events since this time: a month, day or time such as 2026-05, 2026-05-01 or 2026-05-01T12:00+02:00, or a
     /// duration such as 7d. Without an offset, times are in UTC
     #[arg(long, value_name = "TIME")]

@@ -65,7 +65,7 @@ static SELECTED: Mutex<Selection> = Mutex::new(Selection { tenant: None, context
 
 /// The tenant and context of the running command, as far as they are not the defaults.
 #[derive(Debug, Clone)]
-pub struct Selection {
+pub(crate) struct Selection {
     tenant: Option<String>,
     context: Option<String>,
     /// Returns true for the first word of a command.
@@ -84,7 +84,7 @@ pub fn select(env: &Env, named: Option<&str>, is_command: fn(&str) -> bool) {
     };
 }
 
-pub fn selected() -> Selection {
+pub(crate) fn selected() -> Selection {
     SELECTED.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
@@ -95,7 +95,7 @@ impl Selection {
     }
 
     /// Completes the commands in the text of a result, except where it shows the data in the result's `json`.
-    pub fn text(&self, text: &str, json: &Value) -> String {
+    pub(crate) fn text(&self, text: &str, json: &Value) -> String {
         if self.is_default() || !text.contains(PROGRAM) {
             return text.to_owned();
         }

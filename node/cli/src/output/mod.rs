@@ -37,13 +37,13 @@ impl Output {
     }
 
     /// Renders a report in its short form.
-    pub fn summary(report: &impl Render) -> Self {
+    pub(crate) fn summary(report: &impl Render) -> Self {
         Self::of(report, Detail::Summary)
     }
 
     /// Renders a report whose long form the flag `--all` selects. A pipe always gets this form, and a last line
     /// explains that if a person ran the command.
-    pub fn summary_unless(report: &impl Render, all: bool) -> Self {
+    pub(crate) fn summary_unless(report: &impl Render, all: bool) -> Self {
         let mut output = Self::of(report, Detail::all_if(all));
         if !all && !io::stdout().is_terminal() && io::stderr().is_terminal() {
             output.text.push_str("\n\nFiles and pipes get this long form, as with --all. A terminal gets a summary.");
@@ -57,14 +57,14 @@ impl Output {
     }
 
     /// Marks the result as a problem if `bad`.
-    pub fn bad_if(mut self, bad: bool) -> Self {
+    pub(crate) fn bad_if(mut self, bad: bool) -> Self {
         self.bad |= bad;
         self
     }
 
     /// Adds a command's warnings to its JSON. A list has no place for them, so they go to standard error. A reader of the text has
     /// seen them already.
-    pub fn with_warnings(mut self, warnings: &[Warning], as_json: bool) -> Self {
+    pub(crate) fn with_warnings(mut self, warnings: &[Warning], as_json: bool) -> Self {
         if self.json.is_object() {
             self.json = with_warnings(self.json, warnings);
         } else if as_json && !warnings.is_empty() {
@@ -77,7 +77,7 @@ impl Output {
     ///
     /// # Errors
     /// If writing fails, for example to a file on a full disk.
-    pub fn print(&self, as_json: bool) -> io::Result<()> {
+    pub(crate) fn print(&self, as_json: bool) -> io::Result<()> {
         if *self == (Self { bad: self.bad, ..Self::printed() }) {
             return Ok(());
         }
@@ -103,7 +103,7 @@ impl From<ChangeOutcome> for Output {
 }
 
 /// Lets tables fit the terminal, if standard output goes to one.
-pub fn fit_tables() {
+pub(crate) fn fit_tables() {
     if let Some(width) = terminal::width() {
         TERMINAL_WIDTH.get_or_init(|| width);
     }
@@ -124,7 +124,7 @@ fn with_colour(text: &str, has_colour: bool) -> String {
 }
 
 /// Writes an error to standard error, as text or JSON.
-pub fn print_error(text: &str, json: &Value, warnings: &[Warning], as_json: bool) {
+pub(crate) fn print_error(text: &str, json: &Value, warnings: &[Warning], as_json: bool) {
     let json = with_warnings(json!({"error": json}), warnings);
     let text = advice::selected().message(text);
     let error = if as_json { json_line(&json) } else { harmless(&format!("keymesh: {text}")) };

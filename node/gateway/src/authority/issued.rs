@@ -20,7 +20,7 @@ use x509_cert::time::Time;
 use super::{Authority, AuthorityError, authority_name, subject_of};
 
 /// Time before its end at which a certificate is issued again, and from which the log warns about others.
-pub const RENEWAL_MARGIN: Millis = Millis::seconds(30 * 24 * 3600);
+pub(crate) const RENEWAL_MARGIN: Millis = Millis::seconds(30 * 24 * 3600);
 
 /// A chain of certificates, and the key of the first one.
 type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -64,12 +64,12 @@ impl IssuedCertificate {
     }
 
     /// Returns the time from which clients reject all certificates of the authority.
-    pub fn authority_end(&self) -> Option<WallTime> {
+    pub(crate) fn authority_end(&self) -> Option<WallTime> {
         self.authority.end()
     }
 
     /// Returns true if a certificate need not be replaced yet.
-    pub fn is_current(&self, certificate: &CertificateDer<'_>, now: WallTime) -> bool {
+    pub(crate) fn is_current(&self, certificate: &CertificateDer<'_>, now: WallTime) -> bool {
         let (Ok(parsed), Ok(for_tls)) =
             (x509_cert::Certificate::from_der(certificate), ParsedCertificate::try_from(certificate))
         else {
@@ -116,13 +116,13 @@ pub(super) fn start_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
 }
 
 /// Returns the end of a certificate's validity.
-pub fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
+pub(crate) fn end_of(certificate: &CertificateDer<'_>) -> Option<WallTime> {
     let parsed = x509_cert::Certificate::from_der(certificate).ok()?;
     Some(time_of(parsed.tbs_certificate.validity.not_after))
 }
 
 /// Converts a time in a certificate.
-pub fn time_of(time: Time) -> WallTime {
+pub(crate) fn time_of(time: Time) -> WallTime {
     WallTime(u64::try_from(time.to_unix_duration().as_millis()).unwrap_or(u64::MAX))
 }
 

@@ -12,11 +12,11 @@ use x509_cert::ext::pkix;
 use x509_cert::ext::pkix::name::GeneralName;
 
 /// Names that every gateway has. They make sure that the constraints contain each type.
-pub const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+pub(crate) const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Host names and addresses. A host name includes those below it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PermittedNames {
+pub(crate) struct PermittedNames {
     hosts: Vec<String>,
     addresses: Vec<IpAddr>,
 }
@@ -65,7 +65,7 @@ impl PermittedNames {
     }
 
     /// Returns the extension for an authority's certificate.
-    pub fn constraints(&self) -> NameConstraints {
+    pub(crate) fn constraints(&self) -> NameConstraints {
         let hosts = self.hosts.iter().cloned().map(GeneralSubtree::DnsName);
         let single = |address: &IpAddr| {
             let bits = if address.is_ipv4() { 32 } else { 128 };

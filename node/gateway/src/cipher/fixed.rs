@@ -18,13 +18,13 @@ use super::{SyntheticNonceKeys, TAG_BYTES, decrypt, encrypt};
 use crate::service::FixedSize;
 
 /// The largest additional data, because its length has two bytes.
-pub const ADDITIONAL_BYTES: usize = u16::MAX as usize;
+pub(crate) const ADDITIONAL_BYTES: usize = u16::MAX as usize;
 
 const FORMAT: u8 = 1;
 const VERSION_BYTES: usize = 4;
 
 /// The random bytes that select one key of a version.
-pub type Selector = [u8; SELECTOR_BYTES];
+pub(crate) type Selector = [u8; SELECTOR_BYTES];
 
 /// The content of the metadata: which key encrypted the data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Metadata {
     }
 
     /// Returns true if this version may have encrypted the data.
-    pub fn is_of(&self, version: &VersionId) -> bool {
+    pub(crate) fn is_of(&self, version: &VersionId) -> bool {
         self.version == start_of(version)
     }
 
@@ -66,7 +66,7 @@ fn start_of(version: &VersionId) -> [u8; VERSION_BYTES] {
 
 /// The keys K and K′ of one selector.
 #[derive(Debug)]
-pub struct SelectedKey(SyntheticNonceKeys);
+pub(crate) struct SelectedKey(SyntheticNonceKeys);
 
 impl SelectedKey {
     /// Derives the keys from the version's value and from what custodians derived from `input`.

@@ -20,16 +20,16 @@ use super::{TAG_BYTES, decrypt, derive, encrypt, mac};
 use crate::service::Item;
 
 /// The length of a capsule that contains an item secret.
-pub const CAPSULE_BYTES: usize = 222;
+pub(crate) const CAPSULE_BYTES: usize = 222;
 /// The number of bytes by which sealing extends data.
-pub const OVERHEAD_BYTES: usize = 1 + VersionId::LEN + CAPSULE_BYTES + TAG_BYTES;
+pub(crate) const OVERHEAD_BYTES: usize = 1 + VersionId::LEN + CAPSULE_BYTES + TAG_BYTES;
 
 const FORMAT: u8 = 1;
 const INFO: &[u8] = b"keymesh sealed data v1";
 
 /// The parts of sealed data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SealedData<'d> {
+pub(crate) struct SealedData<'d> {
     /// The version of the key that encrypted it.
     pub version: VersionId,
     pub capsule: &'d [u8],

@@ -39,7 +39,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A protocol with TLS.
 #[derive(Debug)]
-pub enum SecureProtocol {
+pub(crate) enum SecureProtocol {
     Kmip {
         /// The names of the clients whose new keys are active at once.
         active: BTreeSet<String>,
@@ -61,7 +61,7 @@ impl SecureProtocol {
 
 /// A listener with its certificate.
 #[derive(Debug)]
-pub struct Certified {
+pub(crate) struct Certified {
     protocol: SecureProtocol,
     address: SocketAddr,
     certificate: Arc<ListenerCertificate>,
@@ -111,7 +111,7 @@ fn secure_addresses(config: &Config) -> impl Iterator<Item = (SecureProtocol, &S
 }
 
 /// Returns all names for which the gateway issues certificates.
-pub fn certified_names(config: &Config) -> Vec<String> {
+pub(crate) fn certified_names(config: &Config) -> Vec<String> {
     names_of(secure_addresses(config).map(|(_, address)| address))
 }
 
@@ -137,7 +137,7 @@ fn names_of<'c>(addresses: impl Iterator<Item = &'c SecureAddress>) -> Vec<Strin
 
 /// The open listeners of a gateway, and its tasks.
 #[derive(Debug)]
-pub struct Listeners {
+pub(crate) struct Listeners {
     open: Vec<OpenListener>,
     /// Tasks that never end while the gateway works.
     tasks: JoinSet<&'static str>,

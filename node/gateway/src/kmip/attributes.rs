@@ -14,25 +14,25 @@ use super::ttlv::{self, Kind, Structure, Value, Writer};
 pub const UNIQUE_IDENTIFIER: &str = "Unique Identifier";
 pub const NAME: &str = "Name";
 pub const OBJECT_TYPE: &str = "Object Type";
-pub const CRYPTOGRAPHIC_ALGORITHM: &str = "Cryptographic Algorithm";
-pub const CRYPTOGRAPHIC_LENGTH: &str = "Cryptographic Length";
-pub const CRYPTOGRAPHIC_USAGE_MASK: &str = "Cryptographic Usage Mask";
-pub const CRYPTOGRAPHIC_PARAMETERS: &str = "Cryptographic Parameters";
-pub const CERTIFICATE_TYPE: &str = "Certificate Type";
-pub const DIGEST: &str = "Digest";
-pub const STATE: &str = "State";
-pub const INITIAL_DATE: &str = "Initial Date";
-pub const ACTIVATION_DATE: &str = "Activation Date";
-pub const PROCESS_START_DATE: &str = "Process Start Date";
-pub const PROTECT_STOP_DATE: &str = "Protect Stop Date";
-pub const DEACTIVATION_DATE: &str = "Deactivation Date";
-pub const COMPROMISE_OCCURRENCE_DATE: &str = "Compromise Occurrence Date";
-pub const COMPROMISE_DATE: &str = "Compromise Date";
-pub const REVOCATION_REASON: &str = "Revocation Reason";
-pub const LAST_CHANGE_DATE: &str = "Last Change Date";
+pub(crate) const CRYPTOGRAPHIC_ALGORITHM: &str = "Cryptographic Algorithm";
+pub(crate) const CRYPTOGRAPHIC_LENGTH: &str = "Cryptographic Length";
+pub(crate) const CRYPTOGRAPHIC_USAGE_MASK: &str = "Cryptographic Usage Mask";
+pub(crate) const CRYPTOGRAPHIC_PARAMETERS: &str = "Cryptographic Parameters";
+pub(crate) const CERTIFICATE_TYPE: &str = "Certificate Type";
+pub(crate) const DIGEST: &str = "Digest";
+pub(crate) const STATE: &str = "State";
+pub(crate) const INITIAL_DATE: &str = "Initial Date";
+pub(crate) const ACTIVATION_DATE: &str = "Activation Date";
+pub(crate) const PROCESS_START_DATE: &str = "Process Start Date";
+pub(crate) const PROTECT_STOP_DATE: &str = "Protect Stop Date";
+pub(crate) const DEACTIVATION_DATE: &str = "Deactivation Date";
+pub(crate) const COMPROMISE_OCCURRENCE_DATE: &str = "Compromise Occurrence Date";
+pub(crate) const COMPROMISE_DATE: &str = "Compromise Date";
+pub(crate) const REVOCATION_REASON: &str = "Revocation Reason";
+pub(crate) const LAST_CHANGE_DATE: &str = "Last Change Date";
 pub const LINK: &str = "Link";
-pub const SENSITIVE: &str = "Sensitive";
-pub const EXTRACTABLE: &str = "Extractable";
+pub(crate) const SENSITIVE: &str = "Sensitive";
+pub(crate) const EXTRACTABLE: &str = "Extractable";
 
 /// The party that may set an attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +116,7 @@ fn has_instances(name: &str) -> bool {
 }
 
 /// Returns true if clients of this version know the attribute. Others would reject the whole response.
-pub fn is_known_in(name: &str, version: Version) -> bool {
+pub(crate) fn is_known_in(name: &str, version: Version) -> bool {
     standard(name).is_none_or(|known| known.since <= version.minor)
 }
 
@@ -142,7 +142,7 @@ impl Attribute {
     }
 
     /// Creates an attribute from an item with the tag Attribute Value.
-    pub fn from_item(name: &str, item: &Writer) -> Self {
+    pub(crate) fn from_item(name: &str, item: &Writer) -> Self {
         Self { name: name.to_owned(), index: 0, value: item.items().to_vec() }
     }
 
@@ -185,7 +185,7 @@ impl Attribute {
     }
 
     /// Returns the text of a Name.
-    pub fn name_value(&self) -> Option<&str> {
+    pub(crate) fn name_value(&self) -> Option<&str> {
         match self.value() {
             Value::Structure(name) => name.text(tags::NAME_VALUE).ok().flatten(),
             _ => None,
@@ -220,7 +220,7 @@ fn out_of_bounds(name: &str) -> Failure {
 }
 
 /// Returns an error if clients may not set this attribute of an existing object.
-pub fn check_change(name: &str) -> Result<(), Failure> {
+pub(crate) fn check_change(name: &str) -> Result<(), Failure> {
     match standard(name).map(|known| known.setter) {
         None | Some(Setter::Client) => Ok(()),
         Some(Setter::Creation | Setter::Server) => Err(Failure::denied(format!("clients cannot change `{name}`"))),
@@ -228,7 +228,7 @@ pub fn check_change(name: &str) -> Result<(), Failure> {
 }
 
 /// Returns an error if clients may not set this attribute of a new object.
-pub fn check_new(name: &str) -> Result<(), Failure> {
+pub(crate) fn check_new(name: &str) -> Result<(), Failure> {
     match standard(name).map(|known| known.setter) {
         None | Some(Setter::Client | Setter::Creation) => Ok(()),
         Some(Setter::Server) => Err(Failure::field(format!("the server determines `{name}`; leave it out"))),
@@ -246,7 +246,7 @@ impl Attributes {
     }
 
     /// Returns true if all values can be read.
-    pub fn are_valid(&self) -> bool {
+    pub(crate) fn are_valid(&self) -> bool {
         self.iter().all(|attribute| ttlv::parse(&attribute.value).is_ok())
     }
 
@@ -279,7 +279,7 @@ impl Attributes {
         }
     }
 
-    pub fn date(&self, name: &str) -> Option<i64> {
+    pub(crate) fn date(&self, name: &str) -> Option<i64> {
         match self.value(name) {
             Some(Value::DateTime(value)) => Some(value),
             _ => None,
@@ -298,7 +298,7 @@ impl Attributes {
     }
 
     /// Adds attributes that take precedence. They replace those that can have only one value, and join the others.
-    pub fn combine(&mut self, others: impl IntoIterator<Item = Attribute>) {
+    pub(crate) fn combine(&mut self, others: impl IntoIterator<Item = Attribute>) {
         for other in others {
             if !has_instances(&other.name) {
                 self.remove(&other.name);
@@ -342,7 +342,7 @@ impl Attributes {
     ///
     /// # Errors
     /// [`ResultReason::IndexOutOfBounds`], or [`ResultReason::InvalidField`] if there is no attribute with this name.
-    pub fn modify(&mut self, new: &Attribute) -> Result<(), Failure> {
+    pub(crate) fn modify(&mut self, new: &Attribute) -> Result<(), Failure> {
         let at = self.position(&new.name, Some(new.index))?;
         self.0[at] = new.clone();
         Ok(())

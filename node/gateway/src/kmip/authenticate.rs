@@ -32,20 +32,20 @@ const LOG_INTERVAL: Millis = Millis::seconds(3600);
 const MAX_LOGGED: usize = 1000;
 
 /// Returns the hash by which a certificate is registered: SHA-256 of its `SubjectPublicKeyInfo`.
-pub fn certificate_key(certificate: &[u8]) -> Option<BlobHash> {
+pub(crate) fn certificate_key(certificate: &[u8]) -> Option<BlobHash> {
     let certificate = Certificate::from_der(certificate).ok()?;
     let key = certificate.tbs_certificate.subject_public_key_info.to_der().ok()?;
     Some(BlobHash::of(&key))
 }
 
 /// Returns the failure for an unknown client while this gateway may not know all clients.
-pub fn unknown_client(service: &dyn KeyService) -> Option<Failure> {
+pub(crate) fn unknown_client(service: &dyn KeyService) -> Option<Failure> {
     unknown_clients::doubt(service).map(|reason| Failure::new(ResultReason::GeneralFailure, reason))
 }
 
 /// Limits log lines about certificates, because clients can connect several times per second.
 #[derive(Debug, Default)]
-pub struct LogLimit(Mutex<BTreeMap<BlobHash, WallTime>>);
+pub(crate) struct LogLimit(Mutex<BTreeMap<BlobHash, WallTime>>);
 
 impl LogLimit {
     fn permits(&self, certificate: BlobHash, now: WallTime) -> bool {
@@ -77,7 +77,7 @@ impl Peer {
     ///
     /// # Errors
     /// [`ResultReason::AuthenticationNotSuccessful`], or the failure of [`unknown_client`].
-    pub fn authenticate(
+    pub(crate) fn authenticate(
         &mut self,
         service: &dyn KeyService,
         login: Option<Login<'_>>,
@@ -117,7 +117,7 @@ impl Peer {
     }
 
     /// Returns true if a client is registered for the connection's certificate, or only for a password.
-    pub fn may_be_client(&self, service: &dyn KeyService, now: WallTime) -> bool {
+    pub(crate) fn may_be_client(&self, service: &dyn KeyService, now: WallTime) -> bool {
         let clients = service.clients(ClientProtocol::Kmip);
         clients.iter().filter(|client| has_login(client)).any(|client| match self.match_certificate(client) {
             CertificateMatch::NotNeeded => true,

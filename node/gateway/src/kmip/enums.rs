@@ -127,23 +127,23 @@ enumerations! {
 /// The result status of a successful item.
 pub const SUCCESS: u32 = 0;
 /// The result status of a failed item.
-pub const OPERATION_FAILED: u32 = 1;
+pub(crate) const OPERATION_FAILED: u32 = 1;
 /// The credential type of a user name with a password.
-pub const USERNAME_AND_PASSWORD: u32 = 1;
+pub(crate) const USERNAME_AND_PASSWORD: u32 = 1;
 /// The hashing algorithm of digests.
-pub const SHA_256: u32 = 6;
+pub(crate) const SHA_256: u32 = 6;
 /// The block cipher mode that clients request for random initialisation vectors.
-pub const CBC: u32 = 1;
+pub(crate) const CBC: u32 = 1;
 /// The padding that clients request together with [`CBC`].
-pub const PKCS5: u32 = 3;
+pub(crate) const PKCS5: u32 = 3;
 /// The bit for encryption in a usage mask.
-pub const USE_ENCRYPT: i32 = 4;
+pub(crate) const USE_ENCRYPT: i32 = 4;
 /// The bit for decryption in a usage mask.
-pub const USE_DECRYPT: i32 = 8;
+pub(crate) const USE_DECRYPT: i32 = 8;
 
 impl Operation {
     /// Returns the minor version of KMIP 1 that introduced the operation.
-    pub fn since(self) -> i32 {
+    pub(crate) fn since(self) -> i32 {
         if self >= Self::Encrypt {
             2
         } else if self == Self::DiscoverVersions {

@@ -26,7 +26,7 @@ impl Failure {
         Self::new(ResultReason::PermissionDenied, message)
     }
 
-    pub fn unsupported(message: impl Into<String>) -> Self {
+    pub(crate) fn unsupported(message: impl Into<String>) -> Self {
         Self::new(ResultReason::FeatureNotSupported, message)
     }
 }

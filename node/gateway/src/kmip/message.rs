@@ -22,14 +22,14 @@ pub struct Version {
 
 impl Version {
     /// The newest version that this server supports.
-    pub const NEWEST: Self = Self { major: 1, minor: 4 };
+    pub(crate) const NEWEST: Self = Self { major: 1, minor: 4 };
 
     /// Returns all supported versions, the newest first.
     pub fn supported() -> impl Iterator<Item = Self> {
         (0..=Self::NEWEST.minor).rev().map(|minor| Self { minor, ..Self::NEWEST })
     }
 
-    pub fn is_supported(self) -> bool {
+    pub(crate) fn is_supported(self) -> bool {
         Self::supported().any(|known| known == self)
     }
 
@@ -51,7 +51,7 @@ impl Version {
 
     /// Returns the version in which to answer a message that cannot be read or has no supported version. Its start
     /// suffices, because the version comes first.
-    pub fn to_answer(message: &[u8]) -> Self {
+    pub(crate) fn to_answer(message: &[u8]) -> Self {
         let number = |at: usize| message.get(at..at + 4)?.try_into().ok().map(i32::from_be_bytes);
         let version = number(32).zip(number(48)).map(|(major, minor)| Self { major, minor });
         version.filter(|version| version.is_supported()).unwrap_or(Self::NEWEST)
@@ -195,7 +195,7 @@ impl ResponseItem<'_> {
 }
 
 /// Returns the size of a response.
-pub fn response_size(items: &[ResponseItem<'_>]) -> usize {
+pub(crate) fn response_size(items: &[ResponseItem<'_>]) -> usize {
     // The header, and the fixed fields of an item.
     88 + items
         .iter()

@@ -5,7 +5,7 @@
 //! [`objects`].
 
 pub mod attributes;
-pub mod authenticate;
+pub(crate) mod authenticate;
 mod batch;
 pub mod enums;
 pub mod failure;

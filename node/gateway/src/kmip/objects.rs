@@ -116,14 +116,14 @@ impl Record {
 
     /// Returns the record of a template with its own attributes, and those for new objects. KMIP 1.0 does not distinguish
     /// them, so a name in the content is the template's.
-    pub fn new_template(mut own: Attributes, content: Attributes) -> Self {
+    pub(crate) fn new_template(mut own: Attributes, content: Attributes) -> Self {
         let has_only_names = own.iter().all(|attribute| attribute.name == attributes::NAME);
         own.combine(content.iter().filter(|attribute| has_only_names || attribute.name == attributes::NAME).cloned());
         Self { content: (!has_only_names).then_some(content), ..Self::new(ObjectType::Template, own) }
     }
 
     /// Returns the content of a template.
-    pub fn template(&self) -> &Attributes {
+    pub(crate) fn template(&self) -> &Attributes {
         self.content.as_ref().unwrap_or(&self.attributes)
     }
 
@@ -146,12 +146,12 @@ impl Record {
         (record.attributes.are_valid() && record.template().are_valid()).then_some(record)
     }
 
-    pub fn is(&self, object_type: ObjectType) -> bool {
+    pub(crate) fn is(&self, object_type: ObjectType) -> bool {
         self.object_type == object_type.number()
     }
 
     /// Returns true for a key that can encrypt data on the server: an AES key with 256 bits that this server created.
-    pub fn can_encrypt(&self) -> bool {
+    pub(crate) fn can_encrypt(&self) -> bool {
         let algorithm = self.attributes.enumeration(attributes::CRYPTOGRAPHIC_ALGORITHM);
         let is_aes = algorithm == Some(CryptographicAlgorithm::Aes.number());
         let has_256_bits = self.attributes.integer(attributes::CRYPTOGRAPHIC_LENGTH) == Some(256);
@@ -159,7 +159,7 @@ impl Record {
     }
 
     /// Sets the digest of a key. Passwords and short keys have none, because it would confirm guesses.
-    pub fn set_digest(&mut self, value: &SecretBytes) {
+    pub(crate) fn set_digest(&mut self, value: &SecretBytes) {
         self.attributes.remove(attributes::DIGEST);
         let is_key =
             [ObjectType::SymmetricKey, ObjectType::PublicKey, ObjectType::PrivateKey].map(|kind| self.is(kind));
@@ -234,7 +234,7 @@ impl Stored {
     }
 
     /// Returns true if the object has a state. Templates and opaque objects have none.
-    pub fn has_state(&self) -> bool {
+    pub(crate) fn has_state(&self) -> bool {
         !self.record.is(ObjectType::Template) && !self.record.is(ObjectType::OpaqueObject)
     }
 
@@ -242,7 +242,7 @@ impl Stored {
     ///
     /// # Errors
     /// [`Failure`] with Permission Denied.
-    pub fn check_date_change(&self, name: &str, now: i64) -> Result<(), Failure> {
+    pub(crate) fn check_date_change(&self, name: &str, now: i64) -> Result<(), Failure> {
         let state = self.state(now);
         let may_change = match name {
             attributes::ACTIVATION_DATE => state == State::PreActive,
@@ -253,7 +253,7 @@ impl Stored {
     }
 
     /// Returns the attributes with this name, including those that the server computes.
-    pub fn attributes(&self, name: &str, version: Version, now: i64) -> Vec<Attribute> {
+    pub(crate) fn attributes(&self, name: &str, version: Version, now: i64) -> Vec<Attribute> {
         let id = self.id.to_string();
         let value = match name {
             attributes::UNIQUE_IDENTIFIER => Value::Text(&id),
@@ -268,7 +268,7 @@ impl Stored {
     }
 
     /// Returns the names of all attributes, each once.
-    pub fn attribute_names(&self) -> Vec<&str> {
+    pub(crate) fn attribute_names(&self) -> Vec<&str> {
         let mut names = vec![attributes::UNIQUE_IDENTIFIER, attributes::OBJECT_TYPE];
         if self.has_state() {
             names.push(attributes::STATE);
@@ -283,11 +283,11 @@ impl Stored {
     }
 
     /// Returns true if this object replaced the other one, whose names it took.
-    pub fn replaces(&self, other: &Self) -> bool {
+    pub(crate) fn replaces(&self, other: &Self) -> bool {
         self.links_to(LinkType::ReplacedObject, other)
     }
 
-    pub fn links_to(&self, link_type: LinkType, other: &Self) -> bool {
+    pub(crate) fn links_to(&self, link_type: LinkType, other: &Self) -> bool {
         let wanted = link(link_type, other.id);
         self.record.attributes.named(attributes::LINK).any(|link| link.matches(&wanted))
     }

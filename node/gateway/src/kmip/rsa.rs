@@ -36,19 +36,19 @@ pub fn generate(size: KeySize) -> Result<KeyPair, Unspecified> {
 ///
 /// # Errors
 /// [`Unspecified`] if it is no RSA key in PKCS #1.
-pub fn public_half(private: &SecretBytes) -> Result<SecretBytes, Unspecified> {
+pub(crate) fn public_half(private: &SecretBytes) -> Result<SecretBytes, Unspecified> {
     let pair = rsa::KeyPair::from_der(private.expose_secret())?;
     Ok(SecretBytes::copy_of(pair.public_key().as_ref()))
 }
 
 /// Converts a private key from PKCS #1 to PKCS #8.
-pub fn to_pkcs8(private: &SecretBytes) -> SecretBytes {
+pub(crate) fn to_pkcs8(private: &SecretBytes) -> SecretBytes {
     let key = element(4, &[private.expose_secret()]);
     element(0x30, &[&VERSION, &ALGORITHM, key.expose_secret()])
 }
 
 /// Converts a public key from PKCS #1 to X.509's `SubjectPublicKeyInfo`.
-pub fn to_x509(public: &SecretBytes) -> SecretBytes {
+pub(crate) fn to_x509(public: &SecretBytes) -> SecretBytes {
     let key = element(3, &[&[0], public.expose_secret()]);
     element(0x30, &[&ALGORITHM, key.expose_secret()])
 }

@@ -62,7 +62,7 @@ impl Server {
 
     /// Activates new keys of the clients with these names at once. vCenter needs this, because it never activates keys,
     /// but reports those that are not active.
-    pub fn activate_keys_of(mut self, clients: BTreeSet<String>) -> Self {
+    pub(crate) fn activate_keys_of(mut self, clients: BTreeSet<String>) -> Self {
         self.activated = clients;
         self
     }

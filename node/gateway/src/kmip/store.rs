@@ -136,7 +136,7 @@ impl Store<'_> {
 
     /// Returns an error if an object other than `except` has one of these names now. Another gateway may have created it
     /// a moment ago.
-    pub async fn check_names(&self, names: &[&str], except: Option<ObjectId>) -> Result<(), Failure> {
+    pub(crate) async fn check_names(&self, names: &[&str], except: Option<ObjectId>) -> Result<(), Failure> {
         if names.is_empty() {
             return Ok(());
         }
@@ -165,7 +165,7 @@ impl Store<'_> {
         Ok((stored, result))
     }
 
-    pub async fn destroy(&self, object: &Stored) -> Result<(), Failure> {
+    pub(crate) async fn destroy(&self, object: &Stored) -> Result<(), Failure> {
         Ok(self.service.set_state(self.caller, object.object.key, KeyState::Destroyed).await?)
     }
 }

@@ -10,9 +10,9 @@ use zeroize::Zeroizing;
 use super::tags::Tag;
 
 /// The maximum number of structures around an item, and itself.
-pub const MAX_DEPTH: usize = 16;
+pub(crate) const MAX_DEPTH: usize = 16;
 /// The maximum number of items in a message.
-pub const MAX_ITEMS: usize = 8192;
+pub(crate) const MAX_ITEMS: usize = 8192;
 /// The bytes before a value: tag, type and length.
 pub const HEADER_BYTES: usize = 8;
 

@@ -26,7 +26,7 @@ const AUTHORITY: &[u8] = b":authority";
 const AUTHORITY_INDEX: usize = 1;
 
 /// Returns a stream on which the server sees the client's requests with valid authorities.
-pub fn corrected(stream: UnixStream) -> DuplexStream {
+pub(crate) fn corrected(stream: UnixStream) -> DuplexStream {
     let (server, ours) = tokio::io::duplex(FRAME_HEAD + FRAME_BYTES);
     tokio::spawn(async move {
         let (mut from_client, mut to_client) = stream.into_split();

@@ -31,7 +31,7 @@ const MAX_CALLS: usize = 64;
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Answers the calls for one registered client.
-pub struct Plugin {
+pub(crate) struct Plugin {
     service: Arc<dyn KeyService>,
     /// The client's name.
     client: String,

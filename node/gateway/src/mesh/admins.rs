@@ -13,17 +13,17 @@ use keymesh_wire::ids::{DocumentId, TenantId};
 const FILE: &str = "gateway.known-admins";
 
 /// The way to make a gateway accept a history that it doubts.
-pub const HOW_TO_CONFIRM: &str =
+pub(crate) const HOW_TO_CONFIRM: &str =
     "If two admins confirm that history, run `keymesh-gateway confirm` with the fingerprint that they tell you";
 
 /// Returns the file in which a gateway with this state directory remembers the admins.
-pub fn admins_file(state: &Path) -> AdminsFile {
+pub(crate) fn admins_file(state: &Path) -> AdminsFile {
     AdminsFile::new(state.join(FILE))
 }
 
 /// The history that custodians confirmed last.
 #[derive(Debug)]
-pub struct AdminsPin {
+pub(crate) struct AdminsPin {
     tenant: TenantId,
     file: AdminsFile,
     state: Mutex<State>,
@@ -48,7 +48,7 @@ impl AdminsPin {
     }
 
     /// Reads the file again, because `keymesh-gateway confirm` may have changed it.
-    pub fn reload(&self) {
+    pub(crate) fn reload(&self) {
         let mut state = self.lock();
         if let Ok(stored @ Some(_)) = self.file.history(&self.tenant)
             && stored != state.stored
@@ -57,13 +57,13 @@ impl AdminsPin {
         }
     }
 
-    pub fn known(&self) -> Option<KnownHistory> {
+    pub(crate) fn known(&self) -> Option<KnownHistory> {
         let state = self.lock();
         state.learned.as_ref().map(|learned| &learned.history).or(state.stored.as_ref()).cloned()
     }
 
     /// Returns the last history that custodians confirmed to this process.
-    pub fn learned(&self) -> Option<ConfirmedHistory> {
+    pub(crate) fn learned(&self) -> Option<ConfirmedHistory> {
         self.lock().learned.clone()
     }
 
@@ -71,7 +71,7 @@ impl AdminsPin {
     ///
     /// # Errors
     /// [`ClientError::Useless`] if the proof is invalid, or if only other admins endorsed one of the `roots`.
-    pub fn read_proof(&self, session: &mut Session, roots: &[&RootEntry]) -> Result<CountedProof, ClientError> {
+    pub(crate) fn read_proof(&self, session: &mut Session, roots: &[&RootEntry]) -> Result<CountedProof, ClientError> {
         let path = format!("/v1/documents/{}/custody", DocumentId::from(self.tenant));
         let proof: CustodyProof = session.get_json(&path)?;
         let address = session.client().address();
@@ -95,7 +95,7 @@ impl AdminsPin {
     }
 
     /// Remembers a history that was counted from the known one.
-    pub fn advance(&self, confirmed: ConfirmedHistory) {
+    pub(crate) fn advance(&self, confirmed: ConfirmedHistory) {
         let mut state = self.lock();
         match self.file.follow(self.tenant, state.stored.as_ref(), &confirmed.history) {
             Ok(()) => state.stored = Some(confirmed.history.clone()),

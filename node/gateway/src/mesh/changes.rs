@@ -89,7 +89,7 @@ impl Objects {
     ///
     /// # Errors
     /// [`ServiceError::NotFound`], [`ServiceError::Refused`], [`ServiceError::Unavailable`].
-    pub async fn set_attributes(
+    pub(crate) async fn set_attributes(
         &self,
         caller: &Caller,
         keyring: &Keyring,

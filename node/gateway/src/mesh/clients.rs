@@ -28,7 +28,7 @@ use crate::logins::ClientLogin;
 use crate::service::{RegisteredClient, ServiceError};
 
 /// Interval at which the clients are read.
-pub const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Time limit for reading them.
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Time to wait for further custodians if the first ones disagree.
@@ -38,7 +38,7 @@ const NAMES_AGE: Duration = Duration::from_secs(60);
 
 /// The clients of this gateway.
 #[derive(Debug)]
-pub struct GatewayClients {
+pub(crate) struct GatewayClients {
     connections: Connections,
     custodians: Arc<Custodians>,
     document: DocumentId,
@@ -139,7 +139,7 @@ impl GatewayClients {
     }
 
     /// Returns the keys that a client may use; none if it may use all.
-    pub fn keys_of(&self, client: &RegisteredClient) -> BTreeSet<KeyId> {
+    pub(crate) fn keys_of(&self, client: &RegisteredClient) -> BTreeSet<KeyId> {
         let state = self.lock();
         let mut entries = state.list.clients.iter().map(|entry| &entry.client);
         let entry = entries.find(|known| (known.keyring, &known.name) == (client.keyring, &client.name));
@@ -147,7 +147,7 @@ impl GatewayClients {
     }
 
     /// Returns the time at which the custodians last confirmed the list.
-    pub fn confirmed(&self) -> WallTime {
+    pub(crate) fn confirmed(&self) -> WallTime {
         self.lock().list.confirmed
     }
 

@@ -28,7 +28,7 @@ use super::error::RequestError;
 use crate::service::ServiceError;
 
 /// Maximum number of requests at a time.
-pub const THREADS: usize = 128;
+pub(crate) const THREADS: usize = 128;
 /// Maximum number of requests that are in progress or wait for a thread.
 const MAX_QUEUED: usize = 2048;
 /// Time for which the members of the mesh are not read again.
@@ -44,7 +44,7 @@ const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The connections of this gateway.
 #[derive(Debug, Clone)]
-pub struct Connections(Arc<Shared>);
+pub(crate) struct Connections(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -86,7 +86,7 @@ impl<T> Answers<T> {
     }
 
     /// Returns the nodes that refuse this gateway.
-    pub fn refusing(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn refusing(&self) -> BTreeSet<NodeId> {
         self.failed.iter().filter(|(_, error)| error.is_refusal()).map(|(node, _)| *node).collect()
     }
 
@@ -154,7 +154,7 @@ impl Connections {
 
     /// Runs `work` with several nodes at once, nearest first, until those that answered are `enough`. If a node fails or is
     /// late, it continues with the next one.
-    pub async fn gather<T: Send + 'static>(
+    pub(crate) async fn gather<T: Send + 'static>(
         &self,
         nodes: BTreeSet<NodeId>,
         within: Duration,

@@ -27,7 +27,7 @@ const MAX_OPEN: usize = 256;
 
 /// The creations whose clients were told that the outcome is unknown, oldest first.
 #[derive(Debug, Default)]
-pub struct OpenCreations(Mutex<VecDeque<OpenCreation>>);
+pub(crate) struct OpenCreations(Mutex<VecDeque<OpenCreation>>);
 
 #[derive(Debug)]
 struct OpenCreation {
@@ -102,7 +102,7 @@ impl Objects {
     ///
     /// # Errors
     /// [`ServiceError::Refused`], [`ServiceError::Unavailable`], [`ServiceError::OutcomeUnknown`].
-    pub async fn resume_creation(
+    pub(crate) async fn resume_creation(
         &self,
         caller: &Caller,
         keyring: &Keyring,

@@ -31,7 +31,7 @@ type Position = (WallTime, u64, VersionId);
 
 /// The present versions.
 #[derive(Debug)]
-pub struct CurrentVersions {
+pub(crate) struct CurrentVersions {
     path: PathBuf,
     known: Mutex<BTreeMap<KeyId, Position>>,
 }
@@ -63,12 +63,12 @@ impl CurrentVersions {
     }
 
     /// Returns true if a version is newer than the present one.
-    pub fn is_newer(&self, key: &KeyId, version: &SurveyedVersion) -> bool {
+    pub(crate) fn is_newer(&self, key: &KeyId, version: &SurveyedVersion) -> bool {
         self.lock().get(key).is_none_or(|known| *known < position(version))
     }
 
     /// Forgets the present version of a key if it is one of these.
-    pub fn leave(&self, key: &KeyId, ended: &BTreeSet<VersionId>) {
+    pub(crate) fn leave(&self, key: &KeyId, ended: &BTreeSet<VersionId>) {
         let mut known = self.lock();
         if known.get(key).is_some_and(|(.., version)| ended.contains(version)) {
             known.remove(key);
@@ -79,7 +79,7 @@ impl CurrentVersions {
     ///
     /// # Errors
     /// If the file cannot be written. The present version then stays.
-    pub fn advance(&self, key: KeyId, version: &SurveyedVersion) -> io::Result<()> {
+    pub(crate) fn advance(&self, key: KeyId, version: &SurveyedVersion) -> io::Result<()> {
         let mut known = self.lock();
         let next = position(version);
         if known.get(&key).is_some_and(|present| *present >= next) {

@@ -63,7 +63,7 @@ pub struct Root {
 
 impl Root {
     /// Returns an error if the gateway knows a later root or committee, so that nothing new may depend on this one.
-    pub fn ensure_present(&self) -> Result<(), ServiceError> {
+    pub(crate) fn ensure_present(&self) -> Result<(), ServiceError> {
         self.doubt().map_or(Ok(()), |doubt| Err(ServiceError::Unavailable(doubt)))
     }
 
@@ -93,7 +93,7 @@ pub struct Keyring {
 
 impl Keyring {
     /// Returns the root to name in new versions. The one that the keyring was created under is not named.
-    pub fn named_root(&self) -> Option<RootId> {
+    pub(crate) fn named_root(&self) -> Option<RootId> {
         Some(self.root.id).filter(|root| *root != self.first_root)
     }
 }
@@ -146,7 +146,7 @@ impl Custody {
     }
 
     /// Returns the reason why a keyring gets no new keys, if its root is outdated.
-    pub fn doubt(&self) -> Option<String> {
+    pub(crate) fn doubt(&self) -> Option<String> {
         self.keyrings.values().find_map(|keyring| keyring.root.doubt())
     }
 
@@ -210,7 +210,7 @@ impl Custodians {
     }
 
     /// Notes that the known custodians did not serve this gateway. The root may have moved to other nodes.
-    pub fn doubt(&self) {
+    pub(crate) fn doubt(&self) {
         self.is_doubted.store(true, Ordering::Relaxed);
     }
 
@@ -249,7 +249,7 @@ impl Custodians {
     }
 
     /// Returns the last history that custodians confirmed to this process.
-    pub fn learned(&self) -> Option<ConfirmedHistory> {
+    pub(crate) fn learned(&self) -> Option<ConfirmedHistory> {
         self.admins.learned()
     }
 

@@ -31,14 +31,14 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the custodians derived for a selector.
 #[derive(Debug)]
-pub struct DerivedKey {
+pub(crate) struct DerivedKey {
     pub selector: Selector,
     pub secret: SecretBytes,
 }
 
 /// The derived keys of all versions in use.
 #[derive(Debug)]
-pub struct DerivedKeys {
+pub(crate) struct DerivedKeys {
     requests: Requests,
     queues: Mutex<BTreeMap<(KeyringId, String, VersionId), Arc<Queue>>>,
 }
@@ -90,7 +90,7 @@ impl DerivedKeys {
     ///
     /// # Errors
     /// Those of [`Requests::ask`].
-    pub async fn new_key(&self, caller: &Caller, wanted: &WantedVersion) -> Result<DerivedKey, ServiceError> {
+    pub(crate) async fn new_key(&self, caller: &Caller, wanted: &WantedVersion) -> Result<DerivedKey, ServiceError> {
         let queue = self.queue(caller, wanted);
         match queue.take_spare(caller) {
             Some(key) => Ok(key),

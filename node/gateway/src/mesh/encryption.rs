@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The keys that encrypt data.
 #[derive(Debug)]
-pub struct Encryption {
+pub(crate) struct Encryption {
     pub objects: Arc<Objects>,
     current: Arc<CurrentVersions>,
     unsealing: SharedUnsealing,
@@ -72,7 +72,7 @@ impl Encryption {
     ///
     /// # Errors
     /// Those of [`Encryption::current`] and [`Objects::version`].
-    pub async fn wanted(self: &Arc<Self>, caller: &Caller, key: KeyId) -> Result<WantedVersion, ServiceError> {
+    pub(crate) async fn wanted(self: &Arc<Self>, caller: &Caller, key: KeyId) -> Result<WantedVersion, ServiceError> {
         let version = self.current(caller, key).await?;
         let keyring = self.objects.custodians.keyring(&caller.client.keyring).await?;
         match self.objects.version(caller, &keyring, key, Some(version)).await {

@@ -41,12 +41,12 @@ impl RequestError {
     }
 
     /// Returns true if the node refuses this gateway, and not only this request now.
-    pub fn is_refusal(&self) -> bool {
+    pub(crate) fn is_refusal(&self) -> bool {
         matches!(self.code(), Some(Code::Refused | Code::NotAuthorised | Code::SessionInvalid))
     }
 
     /// Returns true if the node refuses a new key because of a quota.
-    pub fn is_full_quota(&self) -> bool {
+    pub(crate) fn is_full_quota(&self) -> bool {
         matches!(self, Self::Node(ClientError::Wire { source, .. }) if source.cause() == Some(Reason::FullQuota))
     }
 }

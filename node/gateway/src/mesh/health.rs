@@ -28,7 +28,7 @@ const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The keyrings whose last use failed for a temporary reason, each with the client that tried it.
 #[derive(Debug, Clone, Default)]
-pub struct Doubts(Arc<Mutex<BTreeMap<KeyringId, Arc<RegisteredClient>>>>);
+pub(crate) struct Doubts(Arc<Mutex<BTreeMap<KeyringId, Arc<RegisteredClient>>>>);
 
 impl Doubts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyringId, Arc<RegisteredClient>>> {
@@ -54,7 +54,7 @@ fn failure<T>(result: &Result<T, ServiceError>) -> Option<&str> {
 
 /// The results of the last checks.
 #[derive(Debug)]
-pub struct HealthState {
+pub(crate) struct HealthState {
     health: Health,
     /// The kind of health that was logged last.
     logged: Option<Discriminant<Health>>,
@@ -83,7 +83,7 @@ impl MeshService {
     }
 
     /// Reads the list of clients once, and checks whether they can read their keys.
-    pub async fn read_clients(&self) {
+    pub(crate) async fn read_clients(&self) {
         let health = match self.clients.refresh().await {
             Ok(()) => self.failing_reads().await.map_or(Health::Serving, |reason| Health::Unreachable { reason }),
             Err(ServiceError::Refused) => Health::Rejected {

@@ -20,14 +20,14 @@ const THROTTLED_MINUTES: u64 = 5;
 
 /// The use of all registered clients.
 #[derive(Debug, Clone)]
-pub struct HourlyUse {
+pub(crate) struct HourlyUse {
     started: Instant,
     clients: Arc<Mutex<BTreeMap<(KeyringId, String), Hour>>>,
 }
 
 /// The use of one client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Used {
+pub(crate) struct Used {
     /// The items that custodians computed in the last hour.
     pub items: u64,
     /// True if custodians throttled the client in the last minutes.

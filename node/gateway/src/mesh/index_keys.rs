@@ -24,7 +24,7 @@ use crate::service::{Caller, ServiceError};
 
 /// The index keys that this gateway has opened.
 #[derive(Debug)]
-pub struct IndexKeys {
+pub(crate) struct IndexKeys {
     opened: Mutex<BTreeMap<(KeyringId, VersionId), Arc<IndexKey>>>,
     /// Remembers which keys encrypted records, even after a restart.
     current: Arc<CurrentVersions>,
@@ -91,7 +91,7 @@ impl Objects {
     /// # Errors
     /// [`ServiceError::Unavailable`], [`ServiceError::Refused`], [`ServiceError::Throttled`]; [`ServiceError::NotFound`] if
     /// there is no such key.
-    pub async fn try_index(&self, caller: &Caller) -> Result<(), ServiceError> {
+    pub(crate) async fn try_index(&self, caller: &Caller) -> Result<(), ServiceError> {
         let keyring = self.custodians.keyring(&caller.client.keyring).await?;
         let keys = self.index_keys(&keyring).await?.keys;
         let index = self.indexes.select(keys, caller.client.index).ok_or(ServiceError::NotFound)?;
@@ -166,7 +166,7 @@ impl Objects {
 }
 
 /// Returns the error for a keyring without the index key that its client needs.
-pub fn no_index(keyring: &Keyring) -> ServiceError {
+pub(crate) fn no_index(keyring: &Keyring) -> ServiceError {
     tracing::error!(
         keyring = %keyring.id,
         "the keyring has no key `{INDEX_KEY}`; restore its name if it was renamed, or else register the client again"

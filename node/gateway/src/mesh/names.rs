@@ -35,13 +35,13 @@ pub fn key_name(object: &str) -> String {
 }
 
 /// Returns true for the name of a key whose object has another name.
-pub fn has_hash(key: &str) -> bool {
+pub(crate) fn has_hash(key: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     key.rsplit_once('.').is_some_and(|(_, hash)| hash.len() == HASH_DIGITS && hash.bytes().all(is_digit))
 }
 
 /// Returns true for the names of a key that encrypts records. As custodians see it, such a key has no other name.
-pub fn is_index(names: &BTreeSet<String>) -> bool {
+pub(crate) fn is_index(names: &BTreeSet<String>) -> bool {
     names.len() == 1 && names.contains(INDEX_KEY)
 }
 

@@ -34,7 +34,7 @@ use crate::service::{Caller, Object, ServiceError};
 /// Time limit for reading objects.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a list can be used.
-pub const LIST_AGE: Duration = Duration::from_secs(2);
+pub(crate) const LIST_AGE: Duration = Duration::from_secs(2);
 /// Time in which custodians must agree.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time in which another gateway should complete a change.
@@ -48,7 +48,7 @@ const MAX_OBJECTS: usize = 100_000;
 
 /// The objects of all keyrings that this gateway uses.
 #[derive(Debug)]
-pub struct Objects {
+pub(crate) struct Objects {
     pub connections: Connections,
     pub custodians: Arc<Custodians>,
     pub requests: Requests,
@@ -179,7 +179,7 @@ impl Objects {
     ///
     /// # Errors
     /// As [`Objects::get`].
-    pub async fn get_during_change(
+    pub(crate) async fn get_during_change(
         &self,
         caller: &Caller,
         keyring: &Keyring,
@@ -212,7 +212,7 @@ impl Objects {
     }
 
     /// Returns an object as it was read last, however long ago.
-    pub fn last_known(&self, keyring: &KeyringId, key: &KeyId) -> Option<Arc<Stored>> {
+    pub(crate) fn last_known(&self, keyring: &KeyringId, key: &KeyId) -> Option<Arc<Stored>> {
         lock(&self.list(keyring).content).objects.get(key).cloned()
     }
 
@@ -220,7 +220,12 @@ impl Objects {
     ///
     /// # Errors
     /// As [`Objects::get`].
-    pub async fn known(&self, caller: &Caller, keyring: &Keyring, key: KeyId) -> Result<Arc<Stored>, ServiceError> {
+    pub(crate) async fn known(
+        &self,
+        caller: &Caller,
+        keyring: &Keyring,
+        key: KeyId,
+    ) -> Result<Arc<Stored>, ServiceError> {
         match self.last_known(&keyring.id, &key) {
             Some(stored) => Ok(stored),
             None => self.get(caller, keyring, key).await,
@@ -228,7 +233,7 @@ impl Objects {
     }
 
     /// Notes a change by this gateway. `None` if the object is gone.
-    pub fn changed(&self, keyring: &KeyringId, key: KeyId, stored: Option<Arc<Stored>>) {
+    pub(crate) fn changed(&self, keyring: &KeyringId, key: KeyId, stored: Option<Arc<Stored>>) {
         let list = self.list(keyring);
         let mut content = lock(&list.content);
         content.changes += 1;

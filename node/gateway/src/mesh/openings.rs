@@ -21,7 +21,7 @@ impl Requests {
     }
 
     /// Returns what custodians derive a key from.
-    pub fn derivation_input(&self, wanted: &WantedVersion, selector: &Selector) -> Vec<u8> {
+    pub(crate) fn derivation_input(&self, wanted: &WantedVersion, selector: &Selector) -> Vec<u8> {
         let (key, version, selector) = (wanted.key, wanted.version, selector.to_vec());
         let purpose = DerivationPurpose::Selector { key, version, selector };
         DerivationInput { suite: Suite::V1, tenant: self.tenant, root: wanted.root.id, purpose }.bytes()

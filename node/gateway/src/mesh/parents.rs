@@ -23,7 +23,7 @@ use super::connections::Connections;
 use super::objects::TIMEOUT;
 
 /// Time in which a node must receive the statements that a new one builds on.
-pub const PARENTS_DELAY: Duration = Duration::from_millis(1500);
+pub(crate) const PARENTS_DELAY: Duration = Duration::from_millis(1500);
 
 type Ids = BTreeSet<StatementId>;
 

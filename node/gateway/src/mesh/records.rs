@@ -58,7 +58,7 @@ impl fmt::Debug for Record {
 
 /// A version of a keyring's index key.
 #[derive(Debug)]
-pub struct IndexKey {
+pub(crate) struct IndexKey {
     pub version: VersionId,
     pub value: Arc<Secret32>,
 }
@@ -90,13 +90,13 @@ impl Record {
 
     /// Returns the time for the next record of an object whose last one was written at `last`. It is later than that, even
     /// if this gateway's clock is behind.
-    pub fn next_time(last: Option<WallTime>, now: WallTime) -> WallTime {
+    pub(crate) fn next_time(last: Option<WallTime>, now: WallTime) -> WallTime {
         last.map_or(now, |last| now.max(last.plus(Millis(1))))
     }
 }
 
 /// Returns the version of the index key that a sealed record needs.
-pub fn index_version(sealed: &[u8]) -> Option<VersionId> {
+pub(crate) fn index_version(sealed: &[u8]) -> Option<VersionId> {
     let (&FORMAT, rest) = sealed.split_first()? else { return None };
     rest.first_chunk().copied().map(VersionId::from_bytes)
 }

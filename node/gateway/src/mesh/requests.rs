@@ -36,7 +36,7 @@ use crate::service::{Caller, ServiceError};
 
 /// A version of a key, as the custodians know it.
 #[derive(Debug, Clone)]
-pub struct WantedVersion {
+pub(crate) struct WantedVersion {
     pub keyring: KeyringId,
     pub key: KeyId,
     pub version: VersionId,

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::service::ServiceError;
 
 /// Maximum number of requests in one round. The audit record has no space to name more.
-pub const MAX_SHARED: usize = 16;
+pub(crate) const MAX_SHARED: usize = 16;
 /// Maximum time for which requests wait for the previous round. Its custodians may be far away, or silent.
 const MAX_WAIT: Duration = Duration::from_millis(20);
 
@@ -21,7 +21,7 @@ type Waiting<I, O> = (I, oneshot::Sender<Result<O, ServiceError>>);
 type Queues<K, I, O> = BTreeMap<K, VecDeque<Waiting<I, O>>>;
 
 /// The requests that wait for a round, with inputs `I` and outputs `O`. Those with the same `K` can share one.
-pub struct Rounds<K, I, O>(Arc<Mutex<Queues<K, I, O>>>);
+pub(crate) struct Rounds<K, I, O>(Arc<Mutex<Queues<K, I, O>>>);
 
 impl<K, I, O> Default for Rounds<K, I, O> {
     fn default() -> Self {

@@ -32,7 +32,7 @@ struct Decryption {
 
 /// The decryptions that wait for the custodians.
 #[derive(Debug)]
-pub struct SharedUnsealing {
+pub(crate) struct SharedUnsealing {
     requests: Requests,
     rounds: Rounds<Kind, Decryption, Option<SecretBytes>>,
 }

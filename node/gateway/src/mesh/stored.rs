@@ -67,14 +67,14 @@ impl Stored {
     }
 
     /// Returns the newest version that no gateway may still withdraw.
-    pub fn newest_settled(&self) -> SurveyedVersion {
+    pub(crate) fn newest_settled(&self) -> SurveyedVersion {
         let settled = self.record.as_ref().filter(|_| self.is_in_progress());
         let settled = settled.and_then(|record| self.versions.iter().find(|known| known.version == record.version));
         settled.copied().unwrap_or_else(|| self.newest())
     }
 
     /// Returns true if a gateway has probably added a version and not written its record yet.
-    pub fn is_in_progress(&self) -> bool {
+    pub(crate) fn is_in_progress(&self) -> bool {
         let newest = self.newest();
         self.record.as_ref().is_some_and(|record| record.version != newest.version)
             && wall().distance(newest.time) < CHANGE_TIME

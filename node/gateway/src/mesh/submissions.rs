@@ -50,7 +50,7 @@ impl Changes {
 
 /// Sends the changes of this gateway.
 #[derive(Debug)]
-pub struct Submissions {
+pub(crate) struct Submissions {
     connections: Connections,
     document: DocumentId,
     /// They are few, because no change begins in a keyring that has one.
@@ -90,7 +90,7 @@ impl Submissions {
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`] if one of them stays unconfirmed.
-    pub async fn complete_earlier(&self, keyring: &Keyring) -> Result<(), ServiceError> {
+    pub(crate) async fn complete_earlier(&self, keyring: &Keyring) -> Result<(), ServiceError> {
         let earlier: Vec<Arc<Submit>> = {
             let mut all = self.lock();
             all.retain(|change| change.sent.elapsed() < UNCONFIRMED_AGE);

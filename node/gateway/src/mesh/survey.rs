@@ -24,7 +24,7 @@ use crate::service::Gaps;
 
 /// A key, as far as its facts count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SurveyedKey {
+pub(crate) struct SurveyedKey {
     pub key: KeyId,
     pub names: BTreeSet<String>,
     pub state: KeyState,
@@ -39,7 +39,7 @@ pub struct SurveyedKey {
 
 /// A version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SurveyedVersion {
+pub(crate) struct SurveyedVersion {
     pub time: WallTime,
     /// Decides between versions with the latest possible time, as in [`VersionEntry::height`].
     pub height: u64,
@@ -62,7 +62,7 @@ impl From<&VersionEntry> for SurveyedVersion {
 
 /// The merged responses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Survey {
+pub(crate) struct Survey {
     pub keys: Vec<SurveyedKey>,
     /// True if it is certain for each reported fact whether it counts.
     pub is_settled: bool,
@@ -169,7 +169,7 @@ pub fn is_lost(version: &VersionId, shown: &BTreeMap<NodeId, Vec<KeyEntry>>, quo
 }
 
 /// Returns the id of the version that withdraws another one.
-pub fn withdrawal_of(version: &VersionId) -> VersionId {
+pub(crate) fn withdrawal_of(version: &VersionId) -> VersionId {
     let hash = Sha256::new_with_prefix(b"keymesh withdrawn version v1").chain_update(version.as_bytes()).finalize();
     VersionId::from_bytes(std::array::from_fn(|place| hash[place]))
 }

@@ -17,7 +17,7 @@ impl Requests {
     ///
     /// # Errors
     /// Those of [`Requests::ask`]; [`ServiceError::Invalid`] if the root has no Tang keys.
-    pub async fn tang_key(
+    pub(crate) async fn tang_key(
         &self,
         caller: &Caller,
         wanted: &WantedVersion,
@@ -34,7 +34,7 @@ impl Requests {
     ///
     /// # Errors
     /// Those of [`Requests::tang_key`]; [`ServiceError::NotFound`] if the machine has another key.
-    pub async fn tang_exchange(
+    pub(crate) async fn tang_exchange(
         &self,
         caller: &Caller,
         wanted: &WantedVersion,

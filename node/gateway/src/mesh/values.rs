@@ -24,7 +24,7 @@ type Place = Arc<OnceCell<Arc<Secret32>>>;
 
 /// The values that custodians have released to this gateway.
 #[derive(Debug)]
-pub struct Values {
+pub(crate) struct Values {
     requests: Requests,
     places: Mutex<BTreeMap<Use, Place>>,
 }

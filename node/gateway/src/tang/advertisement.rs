@@ -15,7 +15,7 @@ const PURPOSE: &[u8] = b"keymesh tang signing key v1";
 /// The signing key follows from the value of the client's key. So every gateway returns the same bytes, and `clevis luks
 /// report` finds no difference between them.
 #[derive(Debug)]
-pub struct Advertiser {
+pub(crate) struct Advertiser {
     secret: Secret32,
     /// The public half, whose thumbprint admins can pin.
     pub public: Jwk,

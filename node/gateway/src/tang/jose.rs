@@ -14,22 +14,22 @@ use serde::Deserialize;
 const HEADER: &str = r#"{"alg":"ES256","cty":"jwk-set+json"}"#;
 
 /// A compressed point.
-pub type Point = [u8; 33];
+pub(crate) type Point = [u8; 33];
 
 /// A public key, or a point that a client exchanges. It is on P-256 and not the identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Jwk(PublicKey);
+pub(crate) struct Jwk(PublicKey);
 
 /// The purpose of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyUse {
+pub(crate) enum KeyUse {
     Verify,
     Exchange,
 }
 
 /// The reason why a client's point cannot be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum JwkError {
+pub(crate) enum JwkError {
     #[error("the body is not a JSON Web Key with `kty`, `crv`, `x` and `y`")]
     Syntax,
     #[error("the key must have the type EC, the curve P-256, and the algorithm ECMR or none")]
@@ -50,7 +50,7 @@ struct Members {
 
 impl Jwk {
     /// Parses a point that a client wants to exchange.
-    pub fn from_json(json: &[u8]) -> Result<Self, JwkError> {
+    pub(crate) fn from_json(json: &[u8]) -> Result<Self, JwkError> {
         let members: Members = serde_json::from_slice(json).map_err(|_| JwkError::Syntax)?;
         if members.kty != "EC" || members.crv != "P-256" || members.alg.is_some_and(|algorithm| algorithm != "ECMR") {
             return Err(JwkError::Kind);
@@ -65,19 +65,19 @@ impl Jwk {
     }
 
     /// Parses a compressed point.
-    pub fn from_point(point: &Point) -> Option<Self> {
+    pub(crate) fn from_point(point: &Point) -> Option<Self> {
         PublicKey::from_sec1_bytes(point).ok().map(Self)
     }
 
     /// Returns the compressed point.
-    pub fn point(self) -> Point {
+    pub(crate) fn point(self) -> Point {
         let mut point = [0; 33];
         point.copy_from_slice(self.0.to_encoded_point(true).as_bytes());
         point
     }
 
     /// Returns the key in JSON.
-    pub fn to_json(self, key_use: KeyUse) -> String {
+    pub(crate) fn to_json(self, key_use: KeyUse) -> String {
         let (algorithm, operation) = match key_use {
             KeyUse::Verify => ("ES256", "verify"),
             KeyUse::Exchange => ("ECMR", "deriveKey"),
@@ -102,7 +102,7 @@ impl From<PublicKey> for Jwk {
 
 /// The thumbprint of a public key. URLs name keys by it.
 #[derive(Debug, Clone)]
-pub struct Thumbprint {
+pub(crate) struct Thumbprint {
     algorithm: &'static Algorithm,
     hash: Vec<u8>,
 }
@@ -117,7 +117,7 @@ impl Thumbprint {
     }
 
     /// Returns true if the key has this thumbprint.
-    pub fn is_of(&self, key: Jwk) -> bool {
+    pub(crate) fn is_of(&self, key: Jwk) -> bool {
         let (x, y) = key.coordinates();
         self.is_hash_of(&format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#))
     }

@@ -6,11 +6,11 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use keymesh_wire::time::{Millis, WallTime};
 
 /// Time for which a value is remembered.
-pub const LIFETIME: Millis = Millis::seconds(10 * 60);
+pub(crate) const LIFETIME: Millis = Millis::seconds(10 * 60);
 
 /// Recent values by their keys.
 #[derive(Debug)]
-pub struct Recent<K, V> {
+pub(crate) struct Recent<K, V> {
     limit: usize,
     values: Mutex<BTreeMap<K, (WallTime, V)>>,
 }

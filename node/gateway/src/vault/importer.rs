@@ -16,7 +16,8 @@ use keymesh_wire::printable::list_words;
 use serde::Deserialize;
 use serde_json::json;
 
-pub use self::report::{Entry, Report, Status};
+pub(crate) use self::report::Report;
+pub use self::report::{Entry, Status};
 pub use self::server::{Address, Server};
 use super::mounts::{self, Engine};
 use super::request::{Path, Verb};

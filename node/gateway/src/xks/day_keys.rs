@@ -37,9 +37,9 @@ type Loaded = Result<Arc<DayKey>, ServiceError>;
 type Slot = (KeyId, String);
 
 /// The start and the result of the last attempt to load each key in advance.
-pub type Attempts = BTreeMap<Slot, (Instant, watch::Receiver<Option<Loaded>>)>;
+pub(crate) type Attempts = BTreeMap<Slot, (Instant, watch::Receiver<Option<Loaded>>)>;
 
-pub struct DayKeys {
+pub(crate) struct DayKeys {
     service: Arc<dyn KeyService>,
     slots: Mutex<BTreeMap<Slot, watch::Receiver<Option<Loaded>>>>,
 }
@@ -61,7 +61,7 @@ impl DayKeys {
     }
 
     /// Loads keys in advance while a router uses them.
-    pub async fn keep_loaded(keys: Weak<Self>) {
+    pub(crate) async fn keep_loaded(keys: Weak<Self>) {
         let mut attempts = Attempts::new();
         while keys.upgrade().map(|keys| keys.preload(&mut attempts, Instant::now(), wall())).is_some() {
             tokio::time::sleep(PRELOAD_INTERVAL).await;
@@ -71,7 +71,7 @@ impl DayKeys {
     /// Starts to load the keys of all clients for today, and shortly before midnight for tomorrow.
     ///
     /// After a refusal, only a request tries again on that day, because custodians record each attempt and may ask approvers.
-    pub fn preload(self: &Arc<Self>, attempts: &mut Attempts, now: Instant, time: WallTime) {
+    pub(crate) fn preload(self: &Arc<Self>, attempts: &mut Attempts, now: Instant, time: WallTime) {
         let dates = [time, time.plus(PRELOAD_TIME)].map(day);
         attempts.retain(|(_, date), (started, loading)| {
             let is_refused =

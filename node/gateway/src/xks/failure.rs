@@ -13,7 +13,7 @@ const MESSAGE_BYTES: usize = 511;
 
 /// The name of an error, from which AWS KMS chooses the error for its own caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ErrorName {
+pub(crate) enum ErrorName {
     Validation,
     InvalidState,
     InvalidCiphertext,
@@ -30,7 +30,7 @@ pub enum ErrorName {
 
 impl ErrorName {
     /// Returns the name and status in the specification.
-    pub fn on_wire(self) -> (&'static str, StatusCode) {
+    pub(crate) fn on_wire(self) -> (&'static str, StatusCode) {
         match self {
             Self::Validation => ("ValidationException", StatusCode::BAD_REQUEST),
             Self::InvalidState => ("InvalidStateException", StatusCode::BAD_REQUEST),

@@ -19,14 +19,14 @@ const METADATA_BYTES: usize = 20;
 /// The field that all requests have.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct AnyRequest {
+pub(crate) struct AnyRequest {
     pub request_metadata: RequestMetadata,
 }
 
 /// The origin of a request, as AWS KMS states it in the signed body.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RequestMetadata {
+pub(crate) struct RequestMetadata {
     /// The id in AWS CloudTrail.
     pub kms_request_id: String,
     pub kms_operation: String,
@@ -85,7 +85,7 @@ pub struct DecryptResponse {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct MetadataResponse {
+pub(crate) struct MetadataResponse {
     pub key_spec: &'static str,
     pub key_usage: Vec<&'static str>,
     pub key_status: &'static str,
@@ -93,7 +93,7 @@ pub struct MetadataResponse {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct HealthResponse {
+pub(crate) struct HealthResponse {
     pub xks_proxy_fleet_size: u32,
     pub xks_proxy_vendor: &'static str,
     pub xks_proxy_model: &'static str,
@@ -103,7 +103,7 @@ pub struct HealthResponse {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct KeyManager {
+pub(crate) struct KeyManager {
     pub id: &'static str,
     pub model: &'static str,
     pub health_status: &'static str,
@@ -167,7 +167,7 @@ impl EncryptResponse {
 
 /// Returns the hash with which AWS detects damage to encrypted data. The parts are additional data, metadata,
 /// initialization vector, ciphertext and tag.
-pub fn integrity_value(parts: [&[u8]; 5]) -> String {
+pub(crate) fn integrity_value(parts: [&[u8]; 5]) -> String {
     BASE64.encode(&Sha256::digest(parts.concat()))
 }
 

@@ -5,7 +5,7 @@ pub mod tests;
 
 use axum::http::HeaderMap;
 use data_encoding::HEXLOWER;
-pub use keymesh_client::sigv4::DayKey;
+pub(crate) use keymesh_client::sigv4::DayKey;
 use keymesh_client::sigv4::{ALGORITHM, Covered, TERMINATOR};
 use keymesh_wire::rfc3339;
 use keymesh_wire::secret::Secret32;
@@ -17,7 +17,7 @@ const CLOCK_DIFFERENCE: Millis = Millis::seconds(5 * 60);
 
 /// The reason why a request is not authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unauthenticated {
+pub(crate) enum Unauthenticated {
     #[error("the header {0} is missing, occurs twice, or is not plain text")]
     Header(&'static str),
     #[error("the header Authorization is not a signature of the type AWS4-HMAC-SHA256")]
@@ -36,7 +36,7 @@ pub enum Unauthenticated {
 
 /// The parts of a request that its signature covers.
 #[derive(Debug, Clone, Copy)]
-pub struct SignedRequest<'r> {
+pub(crate) struct SignedRequest<'r> {
     pub method: &'r str,
     /// The path, whose characters need no encoding.
     pub path: &'r str,
@@ -64,7 +64,7 @@ impl<'r> Authorization<'r> {
     ///
     /// # Errors
     /// All except [`Unauthenticated::BodyHash`] and [`Unauthenticated::Signature`].
-    pub fn from_headers(headers: &'r HeaderMap, now: WallTime) -> Result<Self, Unauthenticated> {
+    pub(crate) fn from_headers(headers: &'r HeaderMap, now: WallTime) -> Result<Self, Unauthenticated> {
         let time = single(headers, "x-amz-date")?;
         let parsed = Self::parse(single(headers, "authorization")?, time).ok_or(Unauthenticated::Format)?;
         let names = &parsed.signed_headers;

@@ -90,13 +90,11 @@ impl Bucket {
     }
 
     /// Leaves a file server's snapshots and recycle bins out of listings. Their objects cannot be deleted, and vanish later.
-    #[doc(hidden)]
     pub fn without_snapshots(self) -> Self {
         Self { with_snapshots: false, ..self }
     }
 
     /// Returns the end of the credentials, if it is known and near.
-    #[doc(hidden)]
     pub fn near_end(&self) -> Option<WallTime> {
         self.credentials_end.filter(|end| *end < clock::wall().plus(END_WARNING))
     }
@@ -200,7 +198,6 @@ impl Bucket {
     }
 
     /// Deletes objects with as few requests as the store allows. Returns how many are known to be gone, and the first error.
-    #[doc(hidden)]
     pub async fn delete_all(&self, names: &[String]) -> (usize, Option<BucketError>) {
         let paths: Vec<_> = names.iter().map(|name| path(name)).collect();
         let (mut results, mut deleted, mut first_error) =

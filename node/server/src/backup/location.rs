@@ -72,7 +72,7 @@ impl Location {
     }
 
     /// Returns the file with the credentials for the bucket, if it needs one.
-    pub fn credentials_file(&self) -> Option<&Path> {
+    pub(crate) fn credentials_file(&self) -> Option<&Path> {
         match &self.bucket.as_ref()?.credentials {
             CredentialSource::File(file) => Some(file),
             CredentialSource::Machine => None,
@@ -80,13 +80,11 @@ impl Location {
     }
 
     /// Returns the files that the options name.
-    #[doc(hidden)]
     pub fn files(&self) -> impl Iterator<Item = &Path> {
         self.credentials_file().into_iter().chain(self.bucket.as_ref().and_then(|bucket| bucket.authority.as_deref()))
     }
 
     /// Returns a warning if the endpoint seems to contain the bucket. Writes can succeed then, but no listing does.
-    #[doc(hidden)]
     pub fn doubt(&self) -> Option<String> {
         let BucketAddress { provider, name, prefix, endpoint, .. } = self.bucket.as_ref()?;
         let url = Url::parse(endpoint.as_ref()?).ok()?;
@@ -104,7 +102,7 @@ impl Location {
     }
 
     /// Returns true if both are the same place, even with other credentials.
-    pub fn is_same_place(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_place(&self, other: &Self) -> bool {
         self.key() == other.key()
     }
 

@@ -106,7 +106,7 @@ impl Backups {
     }
 
     /// Returns the time up to which at least one destination has everything.
-    pub fn reach(&self) -> Option<WallTime> {
+    pub(crate) fn reach(&self) -> Option<WallTime> {
         self.destinations.iter().filter_map(|destination| destination.outcome().reach).max()
     }
 }

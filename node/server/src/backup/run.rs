@@ -23,7 +23,7 @@ const PAGE: usize = 4096;
 
 /// The parts of a node's disk that backups contain. Shares and the node's key are not among them.
 #[derive(Debug, Clone)]
-pub struct NodeData {
+pub(crate) struct NodeData {
     pub store: Arc<RedbStore>,
     pub ciphertexts: Arc<Ciphertexts>,
 }

@@ -133,7 +133,7 @@ impl Config {
     ///
     /// # Errors
     /// As [`AdvertisedNames::look_up`].
-    pub fn second_addresses(&self, now: Option<Addresses>) -> Result<Option<Addresses>, ConfigError> {
+    pub(crate) fn second_addresses(&self, now: Option<Addresses>) -> Result<Option<Addresses>, ConfigError> {
         let Addresses { mesh, door } = self.listen;
         let ip = match self.also.as_ref().filter(|_| self.reachable) {
             None => return Ok(None),

@@ -13,7 +13,6 @@ const EXAMPLE: &str = "# [backup]\n# to = [\"safe.holder\"]\n\
 
 /// The node's continuous backups. There are none without destinations.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct Backup {
     /// The cards of the holders who can open them.
     pub to: Vec<PathBuf>,

@@ -62,7 +62,7 @@ impl DiskArchive {
     }
 
     /// Runs code that uses the archive, and returns a failure of the archive as an error instead of a panic.
-    pub fn guard<T>(&self, work: impl FnOnce() -> T) -> Result<T, DiskError> {
+    pub(crate) fn guard<T>(&self, work: impl FnOnce() -> T) -> Result<T, DiskError> {
         let outcome = catch_unwind(AssertUnwindSafe(work));
         self.check()?;
         Ok(outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))

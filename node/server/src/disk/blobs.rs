@@ -21,7 +21,7 @@ use super::error::DiskError;
 use super::files;
 
 /// The largest ciphertext in bytes.
-pub const MAX_BLOB: usize = limits::BLOB_BYTES;
+pub(crate) const MAX_BLOB: usize = limits::BLOB_BYTES;
 
 /// A directory of ciphertexts.
 #[derive(Debug)]
@@ -89,7 +89,7 @@ impl Blobs {
 
     /// Destroys a ciphertext: overwrites, syncs and removes it, and syncs the directory. Returns false if it was not
     /// here.
-    pub fn erase(&self, document: DocumentId, hash: BlobHash) -> Result<bool, DiskError> {
+    pub(crate) fn erase(&self, document: DocumentId, hash: BlobHash) -> Result<bool, DiskError> {
         let _writing = self.lock();
         let folder = self.folder(document);
         let path = file(&folder, hash);
@@ -105,23 +105,6 @@ impl Blobs {
         Ok(true)
     }
 
-    /// Destroys all ciphertexts of a document and its directory. Returns the number of files destroyed.
-    pub fn erase_document(&self, document: DocumentId) -> Result<u64, DiskError> {
-        let _writing = self.lock();
-        let folder = self.folder(document);
-        if !folder.is_dir() {
-            return Ok(0);
-        }
-        let mut erased = 0;
-        for path in paths(&folder)? {
-            erased += u64::from(files::overwrite_and_remove(&path)?);
-        }
-        files::sync_dir(&folder)?;
-        fs::remove_dir(&folder).map_err(DiskError::io(&folder, "removing"))?;
-        files::sync_dir(&self.dir)?;
-        Ok(erased)
-    }
-
     /// Returns the documents that have a directory here, sorted.
     pub fn documents(&self) -> Result<Vec<DocumentId>, DiskError> {
         names(&self.dir, "")
@@ -134,7 +117,7 @@ impl Blobs {
     }
 
     /// Returns the sizes of a document's ciphertexts, without those that were erased meanwhile.
-    pub fn sizes(&self, document: DocumentId) -> Result<Vec<(BlobHash, usize)>, DiskError> {
+    pub(crate) fn sizes(&self, document: DocumentId) -> Result<Vec<(BlobHash, usize)>, DiskError> {
         let size =
             |hash| Some((hash, usize::try_from(fs::metadata(file(&self.folder(document), hash)).ok()?.len()).ok()?));
         Ok(self.hashes(document)?.into_iter().filter_map(size).collect())
@@ -225,9 +208,6 @@ mod tests {
         both.sort();
         assert_eq!(blobs.hashes(DOC).unwrap(), both);
         assert_eq!(blobs.hashes(OTHER).unwrap(), []);
-        assert_eq!(blobs.erase_document(DOC).unwrap(), 2);
-        assert_eq!(blobs.erase_document(DOC).unwrap(), 0);
-        assert!(blobs.documents().unwrap().is_empty());
     }
 
     #[test]

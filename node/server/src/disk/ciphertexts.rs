@@ -80,12 +80,12 @@ impl Ciphertexts {
     }
 
     /// Returns the ciphertexts that could not be read since the last call. The caller fetches them from other nodes.
-    pub fn take_damaged(&self) -> Vec<(DocumentId, BlobHash)> {
+    pub(crate) fn take_damaged(&self) -> Vec<(DocumentId, BlobHash)> {
         std::mem::take(&mut *self.damaged.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Destroys ciphertexts of one document.
-    pub fn erase_all(&self, document: DocumentId, hashes: &[BlobHash]) -> Result<(), DiskError> {
+    pub(crate) fn erase_all(&self, document: DocumentId, hashes: &[BlobHash]) -> Result<(), DiskError> {
         self.cells.erase_all(document, hashes)?;
         hashes.iter().try_for_each(|hash| self.files.erase(document, *hash).map(drop))
     }

@@ -16,7 +16,7 @@ const LAST_ID: StatementId = StatementId::from_bytes([u8::MAX; 32]);
 
 /// Reads from the node's store and ciphertexts. See the module.
 #[derive(Debug)]
-pub struct DiskColdStore {
+pub(crate) struct DiskColdStore {
     pub store: Arc<RedbStore>,
     pub ciphertexts: Arc<Ciphertexts>,
     pub archive: Arc<DiskArchive>,

@@ -150,12 +150,6 @@ pub enum DiskError {
         /// The failure that stopped it.
         what: String,
     },
-    /// Too many appends are waiting.
-    #[error("the audit log has {waiting} records waiting; retry shortly")]
-    AuditBusy {
-        /// Number of waiting records.
-        waiting: usize,
-    },
     /// An audit record above the limit.
     #[error("an audit record of {size} bytes is over the limit of {limit}")]
     AuditTooLarge {
@@ -180,7 +174,7 @@ impl DiskError {
     }
 
     /// Returns true if the data on disk is not what was written, as opposed to a refusal or a wrong configuration.
-    pub fn is_damage(&self) -> bool {
+    pub(crate) fn is_damage(&self) -> bool {
         matches!(
             self,
             DiskError::StoreDamaged { .. }

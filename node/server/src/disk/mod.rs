@@ -35,7 +35,7 @@ pub mod cold_store;
 pub mod error;
 mod files;
 pub mod lock;
-pub mod mesh_copy;
+pub(crate) mod mesh_copy;
 mod pinned;
 #[cfg(test)]
 mod powercut;
@@ -46,24 +46,24 @@ pub mod remains;
 mod salvage;
 pub mod slots;
 pub mod space;
-pub mod stopwatch;
+pub(crate) mod stopwatch;
 pub mod store;
 mod store_file;
 
 use std::path::{Path, PathBuf};
 
-pub use archive::DiskArchive;
+pub(crate) use archive::DiskArchive;
 pub use audit_log::AuditLog;
 pub use blobs::Blobs;
 pub use ciphertexts::{Ciphertexts, OpenedCiphertexts};
-pub use cold_store::DiskColdStore;
+pub(crate) use cold_store::DiskColdStore;
 pub use error::DiskError;
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::secret::Secret32;
-pub use mesh_copy::MeshCopy;
+pub(crate) use mesh_copy::MeshCopy;
 pub use redb_store::RedbStore;
-pub use slots::Slots;
-pub use space::Space;
+pub(crate) use slots::Slots;
+pub(crate) use space::Space;
 pub use store::{Batch, Family, Record, Store};
 
 /// A data directory that this process has locked.
@@ -87,7 +87,7 @@ impl DataDir {
     }
 
     /// Like [`DataDir::store`], but passes every record to `take` as it is verified.
-    pub fn store_reading(
+    pub(crate) fn store_reading(
         &self,
         mesh: MeshId,
         level: u32,
@@ -106,23 +106,28 @@ impl DataDir {
     }
 
     /// Returns the damaged stores that were replaced.
-    pub fn kept_stores(&self) -> Result<Vec<PathBuf>, DiskError> {
+    pub(crate) fn kept_stores(&self) -> Result<Vec<PathBuf>, DiskError> {
         salvage::old_files(&self.path)
     }
 
     /// Reads every intact statement in the store's file, whatever state the file is in.
-    pub fn salvage(&self) -> Result<Vec<Record>, DiskError> {
+    pub(crate) fn salvage(&self) -> Result<Vec<Record>, DiskError> {
         salvage::read(&self.path)
     }
 
     /// Replaces a damaged store with a new one that has these statements. Returns the path at which the damaged one is
     /// kept.
-    pub fn replace_store(&self, mesh: MeshId, level: u32, statements: Vec<Record>) -> Result<PathBuf, DiskError> {
+    pub(crate) fn replace_store(
+        &self,
+        mesh: MeshId,
+        level: u32,
+        statements: Vec<Record>,
+    ) -> Result<PathBuf, DiskError> {
         salvage::replace(&self.path, &Self::options(mesh, level), statements)
     }
 
     /// Returns the copy of the mesh's document.
-    pub fn mesh_copy(&self) -> MeshCopy {
+    pub(crate) fn mesh_copy(&self) -> MeshCopy {
         MeshCopy::new(&self.path)
     }
 
@@ -157,7 +162,7 @@ impl DataDir {
     }
 
     /// Returns the directory of the log of copies.
-    pub fn copies_dir(&self) -> PathBuf {
+    pub(crate) fn copies_dir(&self) -> PathBuf {
         self.path.join(record_copies::FOLDER)
     }
 

@@ -61,7 +61,7 @@ impl StoredCopy {
 }
 
 /// Returns the hash of the writer's chain after a record.
-pub fn hash_after(copy: &RecordCopy) -> [u8; 32] {
+pub(crate) fn hash_after(copy: &RecordCopy) -> [u8; 32] {
     frame::chain(&copy.previous, copy.sequence, &copy.record)
 }
 
@@ -147,7 +147,7 @@ pub fn read_note(audit: &Path) -> Option<Saved> {
 ///
 /// # Errors
 /// [`DiskError`]. The previous note is then still there.
-pub fn write_note(audit: &Path, saved: &Saved) -> Result<(), DiskError> {
+pub(crate) fn write_note(audit: &Path, saved: &Saved) -> Result<(), DiskError> {
     let gap = |(tenant, gap): (&Option<TenantId>, &Gap)| {
         let (tenant, Gap { after, upto, since }) = (*tenant, *gap);
         NotedGap { tenant, after, upto, since }

@@ -53,10 +53,10 @@ fn table(family: Family) -> Table {
 }
 
 /// An upgrade from one schema to the next, in one transaction with the new schema number.
-pub type Migration = fn(&mut Migrating<'_>) -> Result<(), DiskError>;
+pub(crate) type Migration = fn(&mut Migrating<'_>) -> Result<(), DiskError>;
 
 /// The upgrades that this program knows: element `i` leads from schema `i + 1` to `i + 2`.
-pub const MIGRATIONS: &[Migration] = &[];
+pub(crate) const MIGRATIONS: &[Migration] = &[];
 
 /// The schema that this program writes.
 pub const SCHEMA: u64 = MIGRATIONS.len() as u64 + 1;
@@ -110,7 +110,7 @@ pub struct RedbStore {
 /// A store that is older than its last acknowledged commit. It was restored from a copy, or the commit did not reach
 /// the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RolledBack {
+pub(crate) struct RolledBack {
     /// The last commit in the store.
     pub found: u64,
     /// The last commit that was acknowledged.
@@ -142,7 +142,11 @@ impl RedbStore {
 
     /// Like [`RedbStore::open`], but passes every record to `take` as it is verified: family, key and value, in key
     /// order. A start therefore reads the records only once after redb has verified its pages.
-    pub fn open_reading(dir: &Path, options: &StoreOptions<'_>, take: &mut Reading<'_>) -> Result<Self, DiskError> {
+    pub(crate) fn open_reading(
+        dir: &Path,
+        options: &StoreOptions<'_>,
+        take: &mut Reading<'_>,
+    ) -> Result<Self, DiskError> {
         let path = path(dir);
         if !path.try_exists().map_err(DiskError::io(&path, "checking for the store"))? {
             // Created under another name until it is complete, because an empty or partial store always counts as
@@ -170,17 +174,17 @@ impl RedbStore {
 
     /// Returns what other programs did to the open file, if anything. Its contents are then lost when this process
     /// ends.
-    pub fn changed(&self) -> Option<String> {
+    pub(crate) fn changed(&self) -> Option<String> {
         self.present.as_ref()?.changed().ok()?
     }
 
     /// Returns how far the store was behind its last acknowledged commit when it was opened.
-    pub fn rolled_back(&self) -> Option<RolledBack> {
+    pub(crate) fn rolled_back(&self) -> Option<RolledBack> {
         self.rolled_back
     }
 
     /// Returns the documents and ids of up to `limit` statements in a range. Does not read the statements.
-    pub fn statement_ids(
+    pub(crate) fn statement_ids(
         &self,
         range: [Bound<(DocumentId, StatementId)>; 2],
         limit: usize,

@@ -32,10 +32,10 @@ use super::error::DiskError;
 use super::files;
 
 /// Bytes of one half of a slot file.
-pub const HALF: usize = 16 * 1024;
+pub(crate) const HALF: usize = 16 * 1024;
 
 /// Capacity of a slot in bytes: a half without its frame (magic, sequence number, suite, nonce, tag, length, checksum).
-pub const CAPACITY: usize = HALF - 8 - 8 - 1 - 12 - 16 - 4 - 32;
+pub(crate) const CAPACITY: usize = HALF - 8 - 8 - 1 - 12 - 16 - 4 - 32;
 
 const MAGIC: &[u8; 8] = b"KMSLOT01";
 const SALT: &[u8] = b"keymesh slot v1";
@@ -169,7 +169,7 @@ impl Slots {
     ///
     /// The files are first renamed to `.tmp`, so that an interruption leads to completed erasures and not to damaged
     /// slots.
-    pub fn erase_all<'s>(&self, names: impl IntoIterator<Item = &'s str>) -> Result<usize, DiskError> {
+    pub(crate) fn erase_all<'s>(&self, names: impl IntoIterator<Item = &'s str>) -> Result<usize, DiskError> {
         let mut spares = self.lock();
         let mut doomed = Vec::new();
         for name in names {
@@ -205,7 +205,7 @@ impl Slots {
 
     /// Encrypts with this directory's key the slots that open only with `former`, and returns their number. After an
     /// interruption, the next call continues.
-    pub fn re_encrypt(&self, former: Secret32, rng: &mut impl CryptoRng) -> Result<usize, DiskError> {
+    pub(crate) fn re_encrypt(&self, former: Secret32, rng: &mut impl CryptoRng) -> Result<usize, DiskError> {
         let former = Self { dir: self.dir.clone(), key: former, writing: Mutex::new(Vec::new()) };
         let mut count = 0;
         for name in self.names()? {

@@ -11,7 +11,7 @@ const FREE_ON_LARGE_DISKS: u64 = 1 << 30;
 
 /// Space on a filesystem, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Space {
+pub(crate) struct Space {
     /// The space that this process may still use.
     pub free: u64,
     /// The size of the filesystem.
@@ -30,12 +30,12 @@ impl Space {
     }
 
     /// Returns true if there is more space than the node itself needs: over 1 GiB, or a tenth of a small disk.
-    pub fn is_plenty(&self) -> bool {
+    pub(crate) fn is_plenty(&self) -> bool {
         self.free > FREE_ON_LARGE_DISKS.min(self.total / 10)
     }
 
     /// Returns true if the node may soon run out of space: less than half of that is free.
-    pub fn is_short(&self) -> bool {
+    pub(crate) fn is_short(&self) -> bool {
         self.free < FREE_ON_LARGE_DISKS.min(self.total / 10) / 2
     }
 }

@@ -75,7 +75,7 @@ impl Batch {
     }
 
     /// Deletes a statement.
-    pub fn delete_statement(&mut self, document: DocumentId, id: StatementId) -> &mut Self {
+    pub(crate) fn delete_statement(&mut self, document: DocumentId, id: StatementId) -> &mut Self {
         self.delete(Family::Statements, statement_key(document, id))
     }
 
@@ -168,7 +168,7 @@ pub trait Store: Send + Sync {
 }
 
 /// Returns the key of a statement: document id, then statement id, so that a document's statements are adjacent.
-pub fn statement_key(document: DocumentId, id: StatementId) -> [u8; 64] {
+pub(crate) fn statement_key(document: DocumentId, id: StatementId) -> [u8; 64] {
     let mut key = [0; 64];
     key[..32].copy_from_slice(document.as_bytes());
     key[32..].copy_from_slice(id.as_bytes());
@@ -176,7 +176,7 @@ pub fn statement_key(document: DocumentId, id: StatementId) -> [u8; 64] {
 }
 
 /// Returns the ids in a statement's key, or `None` if the key has another length.
-pub fn statement_of_key(key: &[u8]) -> Option<(DocumentId, StatementId)> {
+pub(crate) fn statement_of_key(key: &[u8]) -> Option<(DocumentId, StatementId)> {
     let (document, id) = key.split_at_checked(32)?;
     Some((DocumentId::from_bytes(document.try_into().ok()?), StatementId::from_bytes(id.try_into().ok()?)))
 }

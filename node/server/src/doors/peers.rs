@@ -8,7 +8,7 @@ use keymesh_wire::ids::NodeId;
 use crate::node::Node;
 
 /// Handles a frame on the console's channel, without waiting.
-pub fn receive(node: &Arc<Node>, from: NodeId, frame: &[u8]) {
+pub(crate) fn receive(node: &Arc<Node>, from: NodeId, frame: &[u8]) {
     match serde_json::from_slice(frame) {
         Ok(message) => node.on_console_message(from, message),
         // Later versions may have other questions.

@@ -123,14 +123,14 @@ pub struct Forwarders {
 
 impl Forwarders {
     /// Announces that a record is durable.
-    pub fn announce(&self, sequence: u64) {
+    pub(crate) fn announce(&self, sequence: u64) {
         if !self.outages.is_empty() {
             self.head.send_modify(|head| *head = sequence.max(*head));
         }
     }
 
     /// Returns true if a collector has been unavailable for longer than a restart takes.
-    pub fn has_outage(&self) -> bool {
+    pub(crate) fn has_outage(&self) -> bool {
         self.outages.iter().any(|outage| outage.is_lasting(Instant::now()))
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     path: PathBuf,
     saved: u64,
     saved_at: Instant,
@@ -23,7 +23,7 @@ impl Progress {
     }
 
     /// Like [`Progress::open`], but begins after the record `first`.
-    pub fn open_from(path: PathBuf, head: u64, first: u64) -> (Self, u64) {
+    pub(crate) fn open_from(path: PathBuf, head: u64, first: u64) -> (Self, u64) {
         let stored = std::fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
         let saved = stored.filter(|stored| *stored <= head).unwrap_or_else(|| {
             write(&path, first);

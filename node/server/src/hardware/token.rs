@@ -17,7 +17,7 @@ use crate::node_key::{TokenError, TokenKey};
 const P256: [u8; 10] = [0x06, 0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07];
 
 /// A private key with an open session.
-pub struct OpenKey {
+pub(crate) struct OpenKey {
     session: Session,
     key: ObjectHandle,
     context: Pkcs11,

@@ -160,7 +160,7 @@ impl Addresses {
     }
 
     /// Returns the envelopes of all records, this node's first.
-    pub fn envelopes(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn envelopes(&self) -> Vec<Vec<u8>> {
         self.envelopes_of(|_| true)
     }
 
@@ -234,7 +234,7 @@ impl Addresses {
 
     /// Sets whether a peer knows this node's record. A peer that supports the protocol gets the record when it
     /// connects.
-    pub fn set_knows_own_record(&self, peer: &NodeId, is_told: bool) {
+    pub(crate) fn set_knows_own_record(&self, peer: &NodeId, is_told: bool) {
         let mut state = self.state();
         if is_told {
             state.informed.insert(*peer);
@@ -285,7 +285,7 @@ impl Addresses {
     }
 
     /// Returns the envelopes of members whose addresses differ from those on their cards.
-    pub fn moved<'c>(&self, card: impl Fn(&NodeId) -> Option<&'c NodeCard>) -> Vec<Vec<u8>> {
+    pub(crate) fn moved<'c>(&self, card: impl Fn(&NodeId) -> Option<&'c NodeCard>) -> Vec<Vec<u8>> {
         let state = self.state();
         let all = std::iter::once(&state.own).chain(state.others.values().map(|known| &known.record));
         let has_moved = |card: &NodeCard, record: &AddressRecord| card.is_reachable() && !record.agrees_with(card);
@@ -295,7 +295,7 @@ impl Addresses {
 
     /// Returns a warning if other nodes cannot know this node's addresses. `card` is the one with which the mesh
     /// admitted it.
-    pub fn trouble(&self, card: &NodeCard) -> Option<String> {
+    pub(crate) fn trouble(&self, card: &NodeCard) -> Option<String> {
         let state = self.state();
         let own = &state.own;
         if own.peers.starts_with(&card.mesh) && own.door.starts_with(&card.door) {
@@ -350,7 +350,7 @@ fn read_frame(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 impl Node {
     /// Passes the peers and their current addresses to the transport.
-    pub fn list_peers(&self) {
+    pub(crate) fn list_peers(&self) {
         // One caller at a time, because an older list could otherwise replace a newer one.
         let _turn = self.listing.lock().unwrap_or_else(PoisonError::into_inner);
         let cards: Vec<NodeCard> = self.peers.all().into_iter().map(|peer| peer.card).collect();
@@ -358,12 +358,12 @@ impl Node {
     }
 
     /// Sends all records to a peer. A peer that does not support the protocol gets none.
-    pub fn announce_addresses(&self, peer: NodeId) {
+    pub(crate) fn announce_addresses(&self, peer: NodeId) {
         self.send_addresses(peer, &frames(&self.addresses.envelopes()));
     }
 
     /// Sends this node's record to all peers.
-    pub fn announce_own_addresses(&self) {
+    pub(crate) fn announce_own_addresses(&self) {
         let own = frames(&self.addresses.envelopes_of(|node| *node == self.me));
         for peer in self.peers.all().iter().filter(|peer| peer.up) {
             self.send_addresses(peer.card.node, &own);
@@ -378,7 +378,7 @@ impl Node {
     }
 
     /// Handles a peer's message with address records.
-    pub fn on_addresses(&self, from: NodeId, bytes: &[u8]) {
+    pub(crate) fn on_addresses(&self, from: NodeId, bytes: &[u8]) {
         self.addresses.set_knows_own_record(&from, true);
         match read_frame(bytes) {
             Some(records) => {
@@ -389,7 +389,7 @@ impl Node {
     }
 
     /// Accepts records, applies them and forwards the new ones. Returns the number of nodes with a newer record.
-    pub fn learn_addresses(&self, from: &NodeId, records: &[Vec<u8>]) -> usize {
+    pub(crate) fn learn_addresses(&self, from: &NodeId, records: &[Vec<u8>]) -> usize {
         let known = self.peers.all();
         let is_member = |node: &NodeId| known.iter().any(|peer| peer.card.node == *node);
         let learnt = self.addresses.take(from, records, is_member);
@@ -415,7 +415,7 @@ impl Node {
     }
 
     /// Returns a warning if other nodes cannot know this node's addresses.
-    pub fn address_trouble(&self) -> Option<String> {
+    pub(crate) fn address_trouble(&self) -> Option<String> {
         self.view().members.get(&self.me).and_then(|card| self.addresses.trouble(card))
     }
 }

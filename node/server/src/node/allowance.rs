@@ -15,7 +15,7 @@ pub struct Allowance {
 
 impl Allowance {
     /// Returns the limits of an ordinary connection. Doors create one for each.
-    pub fn of_connection() -> Self {
+    pub(crate) fn of_connection() -> Self {
         Self {
             refusals: Bucket::new(32, 256),
             enrolments: Bucket::new(2, 30),

@@ -73,7 +73,7 @@ impl Node {
     ///
     /// # Errors
     /// If the node is stopping.
-    pub async fn index_audit(self: &Arc<Self>) -> Result<(), WireError> {
+    pub(crate) async fn index_audit(self: &Arc<Self>) -> Result<(), WireError> {
         let updated = self.audit_search.ask(|index| index.update(false)).await?;
         if updated.is_err_and(|error| error.is_damage()) {
             let node = self.clone();
@@ -88,7 +88,7 @@ impl Node {
     ///
     /// # Errors
     /// If the node is stopping.
-    pub async fn records_to_copy(
+    pub(crate) async fn records_to_copy(
         self: &Arc<Self>,
         owner: Option<Owner>,
         after: u64,
@@ -153,7 +153,7 @@ fn outgoing(sequence: u64, previous: [u8; 32], payload: Vec<u8>) -> Option<Outgo
 
 /// The records of a tenant that a reader may see.
 #[derive(Debug, Clone)]
-pub enum Readable {
+pub(crate) enum Readable {
     /// All of them.
     All,
     /// Those that belong to some scopes, according to
@@ -198,7 +198,7 @@ impl Readable {
 }
 
 /// Returns a page of the tenant's records that match the query and that the reader may see.
-pub fn read_audit(
+pub(crate) fn read_audit(
     node: NodeId,
     index: &mut Index,
     tenant: TenantId,

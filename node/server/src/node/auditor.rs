@@ -52,7 +52,7 @@ impl Auditor {
     }
 
     /// Sets the view that determines the format of each tenant's records.
-    pub fn set_view(&self, view: Arc<View>) {
+    pub(crate) fn set_view(&self, view: Arc<View>) {
         self.view.store(Some(view));
     }
 
@@ -74,7 +74,7 @@ impl Auditor {
     ///
     /// # Errors
     /// As [`Auditor::record`].
-    pub async fn record_during<T>(
+    pub(crate) async fn record_during<T>(
         &self,
         record: &AuditRecord,
         work: impl FnOnce() -> T,
@@ -109,7 +109,7 @@ impl Auditor {
     ///
     /// # Errors
     /// [`DiskError`].
-    pub fn record_blocking(&self, record: &AuditRecord) -> Result<Recorded, DiskError> {
+    pub(crate) fn record_blocking(&self, record: &AuditRecord) -> Result<Recorded, DiskError> {
         let appended = self.log.append_blocking(self.payload(record));
         self.outcome(record, appended.map(|appended| (appended, ()))).map(|(recorded, ())| recorded)
     }
@@ -144,17 +144,17 @@ impl Auditor {
     }
 
     /// Returns how often the log was synced.
-    pub fn syncs(&self) -> u64 {
+    pub(crate) fn syncs(&self) -> u64 {
         self.log.syncs()
     }
 
     /// Prevents releases and contributions for this reason, until called with `None`.
-    pub fn hold(&self, why: Option<String>) {
+    pub(crate) fn hold(&self, why: Option<String>) {
         *lock(&self.held) = why;
     }
 
     /// Returns why nothing may currently leave this node, if so.
-    pub fn blocking_reason(&self) -> Option<String> {
+    pub(crate) fn blocking_reason(&self) -> Option<String> {
         let changed =
             self.log.changed().map(|what| DiskError::AuditChanged { path: self.dir.clone(), what }.to_string());
         let stopped = changed.or_else(|| self.log.stopped());
@@ -178,13 +178,13 @@ impl Auditor {
     }
 
     /// Returns true while the core waits for disk space, or for a disk that hangs.
-    pub fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         lock(&self.held).is_some() || self.store_writes.elapsed() > WRITE_TIMEOUT
     }
 
     /// Returns what other programs changed in the log's files since this node opened them, if anything. The log then
     /// accepts no more records.
-    pub fn changed(&self) -> Option<String> {
+    pub(crate) fn changed(&self) -> Option<String> {
         self.log.changed()
     }
 

@@ -28,7 +28,7 @@ pub fn present(node: &Node, view: &View) -> Vec<PublicCondition> {
 }
 
 /// Returns the tenants that this node can read, and for which it counts.
-pub fn served_tenants(view: &View) -> impl Iterator<Item = &TenantState> {
+pub(crate) fn served_tenants(view: &View) -> impl Iterator<Item = &TenantState> {
     let readable = view.tenants.values().filter(|held| held.above.is_none() && view.members.contains_key(&view.me));
     readable.map(|held| held.tenant()).filter(|tenant| view.counts(tenant, &view.me))
 }
@@ -40,7 +40,7 @@ pub(crate) fn lacking_ciphertexts(view: &View) -> impl Iterator<Item = &TenantSt
 }
 
 /// Returns what this node knows besides the state of documents.
-pub fn surroundings(node: &Node, view: &View) -> Surroundings {
+pub(crate) fn surroundings(node: &Node, view: &View) -> Surroundings {
     let up: BTreeSet<NodeId> = node.peers.up().into_iter().chain(node.relayed()).chain([node.me]).collect();
     // Removed nodes stay connected while they vote.
     let removed = up.iter().filter(|id| !view.members.contains_key(*id));
@@ -60,6 +60,6 @@ pub fn surroundings(node: &Node, view: &View) -> Surroundings {
     }
 }
 
-pub fn token_trouble(node: &Node) -> Option<String> {
+pub(crate) fn token_trouble(node: &Node) -> Option<String> {
     node.hardware.as_ref().and_then(|token| token.trouble())
 }

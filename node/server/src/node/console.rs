@@ -18,13 +18,13 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 /// The path of the page that a link opens. The link's secret is in the query as `link`.
-pub const SIGN_IN: &str = "/sign-in";
+pub(crate) const SIGN_IN: &str = "/sign-in";
 /// Time within which a link must be used.
-pub const LINK_LIFETIME: Millis = Millis::seconds(60);
+pub(crate) const LINK_LIFETIME: Millis = Millis::seconds(60);
 /// Maximum duration of a session.
-pub const SESSION_LIFETIME: Millis = Millis::seconds(8 * 3600);
+pub(crate) const SESSION_LIFETIME: Millis = Millis::seconds(8 * 3600);
 /// Maximum number of characters of an account's name.
-pub const MAX_ACCOUNT_CHARACTERS: usize = 100;
+pub(crate) const MAX_ACCOUNT_CHARACTERS: usize = 100;
 /// Maximum number of links or sessions.
 const MAX_TICKETS: usize = 1000;
 /// Maximum number of links or sessions of one person. A new one replaces the oldest.
@@ -68,19 +68,19 @@ impl Console {
     }
 
     /// Remembers that a person could not sign in, because the reader has no role.
-    pub fn turn_away(&self, visitor: Visitor, now: WallTime) {
+    pub(crate) fn turn_away(&self, visitor: Visitor, now: WallTime) {
         let mut turned_away = self.turned_away.lock().unwrap_or_else(PoisonError::into_inner);
         turned_away.insert((visitor.tenant, visitor.principal), (visitor, now));
     }
 
     /// Returns the last refused sign-in of each reader of a tenant, with its time.
-    pub fn turned_away(&self, tenant: TenantId) -> Vec<(Visitor, WallTime)> {
+    pub(crate) fn turned_away(&self, tenant: TenantId) -> Vec<(Visitor, WallTime)> {
         let turned_away = self.turned_away.lock().unwrap_or_else(PoisonError::into_inner);
         turned_away.values().filter(|(visitor, _)| visitor.tenant == tenant).cloned().collect()
     }
 
     /// Returns the SHA-256 of the certificate as hex, if the node created that itself.
-    pub fn fingerprint(&self) -> Option<String> {
+    pub(crate) fn fingerprint(&self) -> Option<String> {
         match &*self.certificate() {
             ConsoleCertificate::Created(fingerprint) => Some(fingerprint.clone()),
             ConsoleCertificate::FromFile(_) => None,
@@ -88,7 +88,7 @@ impl Console {
     }
 
     /// Returns the end of the certificate, if an operator has to replace it and the node can read its end.
-    pub fn certificate_end(&self) -> Option<WallTime> {
+    pub(crate) fn certificate_end(&self) -> Option<WallTime> {
         match *self.certificate() {
             ConsoleCertificate::Created(_) => None,
             ConsoleCertificate::FromFile(end) => end,
@@ -118,7 +118,7 @@ impl Console {
     }
 
     /// Returns the person whom a link signs in, without using it.
-    pub fn invited(&self, link: &str, now: BootTime) -> Option<Visitor> {
+    pub(crate) fn invited(&self, link: &str, now: BootTime) -> Option<Visitor> {
         self.links.visitor(link, now)
     }
 
@@ -131,12 +131,12 @@ impl Console {
     }
 
     /// Returns the person of a session.
-    pub fn visitor(&self, session: &str, now: BootTime) -> Option<Visitor> {
+    pub(crate) fn visitor(&self, session: &str, now: BootTime) -> Option<Visitor> {
         self.sessions.visitor(session, now)
     }
 
     /// Ends a session.
-    pub fn sign_out(&self, session: &str, now: BootTime) {
+    pub(crate) fn sign_out(&self, session: &str, now: BootTime) {
         self.sessions.remove(session, now);
     }
 }

@@ -84,7 +84,7 @@ impl Custodian {
     }
 
     /// Returns true if another log line about this peer may be written.
-    pub fn may_complain(&self, peer: NodeId) -> bool {
+    pub(crate) fn may_complain(&self, peer: NodeId) -> bool {
         self.allowance(peer, |allowance| allowance.complaints.take(1))
     }
 }

@@ -21,11 +21,11 @@ pub enum End {
 ///
 /// These include agents that never had access: probing keys with renewals leaves a record, as with releases.
 #[derive(Debug, Default)]
-pub struct EndedAccess(Mutex<HashMap<(PrincipalId, KeyId), (End, BootTime)>>);
+pub(crate) struct EndedAccess(Mutex<HashMap<(PrincipalId, KeyId), (End, BootTime)>>);
 
 impl EndedAccess {
     /// Updates whether an agent has access to a key. Returns true if the end of access has to be recorded.
-    pub fn is_news(&self, agent: PrincipalId, key: KeyId, end: Option<End>, now: BootTime) -> bool {
+    pub(crate) fn is_news(&self, agent: PrincipalId, key: KeyId, end: Option<End>, now: BootTime) -> bool {
         let mut ended = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(end) = end else {
             if !ended.is_empty() {

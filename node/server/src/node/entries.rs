@@ -13,7 +13,7 @@ const MAX_CONCURRENT: usize = 2;
 
 /// The state that a node needs to return parts of tenants.
 #[derive(Debug)]
-pub struct Entries {
+pub(crate) struct Entries {
     /// Permits for searches, each of which may examine many entries.
     pub turns: Semaphore,
     /// Cached custody proofs, with the admins and roots of that time. Building one requires all statements, which takes

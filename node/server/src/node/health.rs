@@ -120,23 +120,23 @@ impl Health {
     }
 
     /// Stores the space on the filesystem of the data directory.
-    pub fn keep_space(&self, space: Space) {
+    pub(crate) fn keep_space(&self, space: Space) {
         self.free.store(space.free, Ordering::Relaxed);
         self.size.store(space.total, Ordering::Relaxed);
     }
 
     /// Returns the last known space on the filesystem of the data directory.
-    pub fn space(&self) -> Space {
+    pub(crate) fn space(&self) -> Space {
         Space { free: self.free.load(Ordering::Relaxed), total: self.size.load(Ordering::Relaxed) }
     }
 
     /// Returns the number of trusted certificates that expire soon or have expired, and that no other one replaces.
-    pub fn ending_certificates(&self) -> usize {
+    pub(crate) fn ending_certificates(&self) -> usize {
         self.ending.load(Ordering::Relaxed)
     }
 
     /// Returns the number of tenants with halted releases.
-    pub fn halted_tenants(&self) -> usize {
+    pub(crate) fn halted_tenants(&self) -> usize {
         self.halted.load(Ordering::Relaxed)
     }
 
@@ -146,27 +146,27 @@ impl Health {
     }
 
     /// Returns true if nothing limits what the node does for agents.
-    pub fn is_unlimited(&self) -> bool {
+    pub(crate) fn is_unlimited(&self) -> bool {
         !self.conditions.load().iter().any(|found| found.condition.is_limit)
     }
 
     /// Records that the core is working, or waits for disk space, which a restart would not provide.
-    pub fn record_core_alive(&self) {
+    pub(crate) fn record_core_alive(&self) {
         self.answered.store(clock::now().boot.0, Ordering::Relaxed);
     }
 
     /// Stores the status of the core's documents, for status requests while the core waits for disk space.
-    pub fn keep_documents(&self, documents: &[DocumentStatus]) {
+    pub(crate) fn keep_documents(&self, documents: &[DocumentStatus]) {
         self.documents.store(Arc::new(documents.to_vec()));
     }
 
     /// Returns the last known status of the core's documents.
-    pub fn kept_documents(&self) -> Vec<DocumentStatus> {
+    pub(crate) fn kept_documents(&self) -> Vec<DocumentStatus> {
         self.documents.load().to_vec()
     }
 
     /// Returns for how long the core has not finished a step, if that is too long.
-    pub fn core_silence(&self) -> Option<Millis> {
+    pub(crate) fn core_silence(&self) -> Option<Millis> {
         let silence = clock::now().boot.since(BootTime(self.answered.load(Ordering::Relaxed)));
         (silence > STEP_TIMEOUT).then_some(silence)
     }
@@ -177,7 +177,7 @@ impl Health {
     }
 
     /// Returns why the node serves no agents, if it does not belong to the mesh, and what to do.
-    pub fn admission(&self, view: &View) -> Option<String> {
+    pub(crate) fn admission(&self, view: &View) -> Option<String> {
         if view.members.contains_key(&view.me) {
             return None;
         }
@@ -216,12 +216,12 @@ impl Health {
     }
 
     /// Records that a release got no lease in time.
-    pub fn missed_lease(&self, tenant: TenantId) {
+    pub(crate) fn missed_lease(&self, tenant: TenantId) {
         self.missed_leases.note(tenant, clock::now().boot);
     }
 
     /// Forgets that a release got no lease. Costs nothing unless one was missed.
-    pub fn forget_missed_lease(&self, tenant: &TenantId) {
+    pub(crate) fn forget_missed_lease(&self, tenant: &TenantId) {
         self.missed_leases.forget(tenant);
     }
 }

@@ -36,7 +36,7 @@ pub struct Peers {
 
 /// The findings from a hello.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct HelloFindings {
+pub(crate) struct HelloFindings {
     /// A warning if its clock differs too much from ours.
     pub clock: Option<String>,
     /// A warning if its audit log is not the one that it showed before.
@@ -79,7 +79,7 @@ impl Peers {
     }
 
     /// Handles a hello.
-    pub fn hello(&self, from: &NodeId, hello: &Hello, now: WallTime, tolerance: Millis) -> HelloFindings {
+    pub(crate) fn hello(&self, from: &NodeId, hello: &Hello, now: WallTime, tolerance: Millis) -> HelloFindings {
         let mut heard = HelloFindings::default();
         let mut peers = self.lock();
         let Some(peer) = peers.get_mut(from) else { return heard };
@@ -155,12 +155,12 @@ impl Peers {
         self.lock().iter().filter(|(_, peer)| peer.up).filter_map(|(node, peer)| Some((*node, peer.level?))).collect()
     }
 
-    pub fn is_up(&self, node: &NodeId) -> bool {
+    pub(crate) fn is_up(&self, node: &NodeId) -> bool {
         self.lock().get(node).is_some_and(|peer| peer.up)
     }
 
     /// Returns the audit heads that differ from those on our disk, and marks them as stored.
-    pub fn heads_to_store(&self) -> Vec<(NodeId, AuditHead)> {
+    pub(crate) fn heads_to_store(&self) -> Vec<(NodeId, AuditHead)> {
         let mut heads = Vec::new();
         for (node, peer) in self.lock().iter_mut() {
             if peer.witnessed != peer.stored
@@ -175,7 +175,7 @@ impl Peers {
 
     /// Returns the smallest excessive difference to a peer's clock, if our clock differs by more than `tolerance` from
     /// most peers' clocks.
-    pub fn clock_is_off(&self, tolerance: Millis) -> Option<Millis> {
+    pub(crate) fn clock_is_off(&self, tolerance: Millis) -> Option<Millis> {
         let peers = self.lock();
         let apart: Vec<u64> = peers.values().filter_map(|p| p.clock_difference).map(i64::unsigned_abs).collect();
         let far: Vec<u64> = apart.iter().copied().filter(|apart| *apart > tolerance.0).collect();
@@ -183,7 +183,7 @@ impl Peers {
     }
 
     /// Returns true if the clock of a connected peer differs from ours by more than `tolerance`.
-    pub fn has_other_time(&self, node: &NodeId, tolerance: Millis) -> bool {
+    pub(crate) fn has_other_time(&self, node: &NodeId, tolerance: Millis) -> bool {
         let difference = self.lock().get(node).and_then(|peer| peer.clock_difference);
         difference.is_some_and(|difference| difference.unsigned_abs() > tolerance.0)
     }

@@ -21,7 +21,7 @@ impl Node {
     ///
     /// # Errors
     /// A description of what is wrong with the receipt.
-    pub fn sent_receipt(&self, receipt: &Receipt, of: ReceiptScope) -> Result<Option<VerifiedReceipt>, String> {
+    pub(crate) fn sent_receipt(&self, receipt: &Receipt, of: ReceiptScope) -> Result<Option<VerifiedReceipt>, String> {
         receipt_of_request(receipt, of, clock::wall(), self.clock_tolerance)
     }
 
@@ -39,13 +39,13 @@ impl Node {
     }
 
     /// Reports two machines with one agent's key to all nodes.
-    pub fn report_fork(&self, tenant: TenantId, fork: Box<Fork>) {
+    pub(crate) fn report_fork(&self, tenant: TenantId, fork: Box<Fork>) {
         // If the core is too busy, the next request of either machine reveals them again.
         let _ = self.commands.try_send(Command::Input(Input::ReportFork { tenant, fork }));
     }
 
     /// Sends an agent's receipt to the other nodes of the tenant.
-    pub fn announce_receipt(&self, shown: &VerifiedReceipt) {
+    pub(crate) fn announce_receipt(&self, shown: &VerifiedReceipt) {
         let view = self.view();
         let Some(tenant) = view.tenant(&shown.tenant) else { return };
         let frame = CustodyMessage::ReceiptSeen(shown.envelope.clone()).to_frame();
@@ -58,7 +58,7 @@ impl Node {
     }
 
     /// Handles an agent's receipt that another node received.
-    pub fn on_receipt(&self, from: &NodeId, envelope: &[u8]) {
+    pub(crate) fn on_receipt(&self, from: &NodeId, envelope: &[u8]) {
         let Ok(shown) = VerifiedReceipt::read(envelope) else { return };
         let fork = self.custodian.memory.lock().agents.follow_other(&self.view(), from, &shown);
         match fork {

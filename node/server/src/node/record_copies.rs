@@ -85,7 +85,7 @@ impl AuditCopier {
     }
 
     /// Handles a keeper's response. Returns the number of records that it has copied.
-    pub fn on_ack(&self, from: NodeId, kept: &CopyAck) -> usize {
+    pub(crate) fn on_ack(&self, from: NodeId, kept: &CopyAck) -> usize {
         let copied = self.state().outbox.on_ack(from, kept, clock::now().boot);
         self.answered.notify_one();
         copied
@@ -98,7 +98,7 @@ impl AuditCopier {
 
 impl Node {
     /// Returns the records that have had no copy for a minute although another node may keep one.
-    pub fn overdue_copies(&self, view: &View) -> Option<UncopiedRecords> {
+    pub(crate) fn overdue_copies(&self, view: &View) -> Option<UncopiedRecords> {
         let state = self.copying.state();
         let may = |owner: &Owner| !allowed(view, owner).is_empty();
         let unread = state.behind.filter(|_| may(&None)).map(|since| {
@@ -112,7 +112,7 @@ impl Node {
     }
 
     /// Returns a warning if tenants have audit records here that no other node may keep.
-    pub fn single_copy_warning(&self) -> Option<String> {
+    pub(crate) fn single_copy_warning(&self) -> Option<String> {
         let view = self.view();
         let tenants = self.copying.state().outbox.alone(|owner| !allowed(&view, owner).is_empty());
         (tenants > 0 && view.members.len() > 1).then(|| {

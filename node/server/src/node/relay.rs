@@ -28,7 +28,7 @@ impl Node {
     }
 
     /// Asks peers which of the missing nodes they reach.
-    pub fn find_relays(&self) {
+    pub(crate) fn find_relays(&self) {
         let missing = self.peers.all().into_iter().filter(|peer| !peer.up).map(|peer| peer.card.node);
         let questions = self.relays().find(missing, &self.peers.up(), clock::now().boot, &mut randomness());
         self.send_to_relays(questions);
@@ -42,7 +42,7 @@ impl Node {
     }
 
     /// Handles a frame on the relay channel. Returns the frame that another node sent through this peer, if there is one.
-    pub fn on_relay(&self, from: NodeId, frame: &[u8]) -> Option<(NodeId, replica::Channel, Vec<u8>)> {
+    pub(crate) fn on_relay(&self, from: NodeId, frame: &[u8]) -> Option<(NodeId, replica::Channel, Vec<u8>)> {
         let view = self.view();
         let is_member = |node: &NodeId| *node != self.me && view.members.contains_key(node);
         let is_connected = |node: &NodeId| self.transport.is_connected(node);

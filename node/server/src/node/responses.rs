@@ -29,7 +29,7 @@ pub struct ResponseRouter {
 
 impl ResponseRouter {
     /// Delivers a response to the collectors of its request. Returns the response if there are none.
-    pub fn deliver(&self, request: RequestId, from: NodeId, verdict: Verdict) -> Option<Verdict> {
+    pub(crate) fn deliver(&self, request: RequestId, from: NodeId, verdict: Verdict) -> Option<Verdict> {
         if matches!(verdict, Verdict::Partial(_)) {
             self.recent().note_partial(&from);
         }

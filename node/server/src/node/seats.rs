@@ -58,7 +58,7 @@ impl SeatSlot {
 
 /// The seats that were used in the last hour, with the time of their last use.
 #[derive(Debug, Default)]
-pub struct Seats(Mutex<HashMap<SeatRef, (BootTime, SeatSlot)>>);
+pub(crate) struct Seats(Mutex<HashMap<SeatRef, (BootTime, SeatSlot)>>);
 
 impl Seats {
     pub(crate) fn slot(&self, seat: SeatRef, now: BootTime) -> SeatSlot {
@@ -75,7 +75,7 @@ impl Seats {
     }
 
     /// Wipes the seeds whose time is over.
-    pub fn wipe_old(&self, now: BootTime) {
+    pub(crate) fn wipe_old(&self, now: BootTime) {
         self.lock().retain(|_, (_, slot)| !slot.is_over(now));
     }
 

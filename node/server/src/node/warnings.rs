@@ -17,7 +17,7 @@ const MAX_WARNINGS: usize = 32;
 /// Time for which an event is shown.
 const EVENT_WARNING_TIME: Millis = Millis::seconds(600);
 /// Time for which operators see that an audit log was changed.
-pub const TAMPERING_WARNING_TIME: Millis = Millis::seconds(7 * 24 * 3600);
+pub(crate) const TAMPERING_WARNING_TIME: Millis = Millis::seconds(7 * 24 * 3600);
 /// Minimum time for which a condition is shown, because the view that shows it may be published after the warning.
 const MIN_WARNING_TIME: Millis = Millis::seconds(10);
 
@@ -38,7 +38,7 @@ impl Warning {
     }
 
     /// Returns a warning about an event that is shown for `span`, because operators have to investigate it.
-    pub fn shown_for(span: Millis, what: String) -> Self {
+    pub(crate) fn shown_for(span: Millis, what: String) -> Self {
         let from = clock::now().boot;
         Self::lasting(what, move |_| clock::now().boot.since(from) < span)
     }
@@ -94,13 +94,13 @@ impl Node {
     }
 
     /// Warns operators of a condition, while `lasts` returns true.
-    pub fn warn_while(&self, what: String, lasts: impl Fn(&Node) -> bool + Send + Sync + 'static) {
+    pub(crate) fn warn_while(&self, what: String, lasts: impl Fn(&Node) -> bool + Send + Sync + 'static) {
         self.warn(Warning::lasting(what, lasts));
     }
 
     /// Returns the warnings that still apply, and what is wrong with the node's address and the copies of its audit
     /// log.
-    pub fn reported_problems(&self) -> Vec<String> {
+    pub(crate) fn reported_problems(&self) -> Vec<String> {
         let current = self.warnings.current(clock::now().boot, |lasts| lasts(self));
         self.address_trouble().into_iter().chain(self.single_copy_warning()).chain(current).collect()
     }

@@ -35,7 +35,7 @@ const CHECKSUM: &str = "sha256: ";
 /// A protected key file.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ProtectedFile {
+pub(crate) struct ProtectedFile {
     pub node: NodeId,
     pub protection: Protection,
     #[serde(with = "keymesh_wire::codec::base64")]
@@ -51,7 +51,7 @@ pub struct ProtectedFile {
 /// A node's secrets, encrypted with a recovery passphrase.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct RecoveryCopy {
+pub(crate) struct RecoveryCopy {
     #[serde(with = "keymesh_wire::codec::base64")]
     salt: Vec<u8>,
     #[serde(with = "keymesh_wire::codec::base64")]

@@ -71,14 +71,14 @@ pub struct Cost {
 
 /// The reaction to a token that lacks the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MissingKey {
+pub(crate) enum MissingKey {
     Report,
     Generate,
 }
 
 impl Cost {
     /// The second recommendation of RFC 9106, for machines with little memory.
-    pub const RECOMMENDED: Self = Self { memory_kib: 64 * 1024, passes: 3 };
+    pub(crate) const RECOMMENDED: Self = Self { memory_kib: 64 * 1024, passes: 3 };
     /// The limit for files, which could otherwise occupy the machine.
     const MAX: Self = Self { memory_kib: 1024 * 1024, passes: 100 };
     const LANES: u32 = 4;

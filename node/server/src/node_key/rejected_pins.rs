@@ -23,7 +23,7 @@ const MAX_PINS: usize = 16;
 
 /// The list of rejected PINs that belongs to a key file.
 #[derive(Debug)]
-pub struct RejectedPins {
+pub(crate) struct RejectedPins {
     path: PathBuf,
 }
 
@@ -38,7 +38,7 @@ struct List {
 ///
 /// # Errors
 /// [`NodeKeyError`].
-pub fn try_pin<T>(
+pub(crate) fn try_pin<T>(
     file: &Path,
     token: &str,
     pin: &[u8],

@@ -76,7 +76,7 @@ impl TokenKey {
     ///
     /// # Errors
     /// [`TokenError`]. A PIN is tried once.
-    pub fn mac(&self, pin: &[u8], message: &[u8], if_missing: MissingKey) -> Result<Secret32, TokenError> {
+    pub(crate) fn mac(&self, pin: &[u8], message: &[u8], if_missing: MissingKey) -> Result<Secret32, TokenError> {
         match self.try_mac(pin, message, if_missing) {
             // Some modules lose the connection when idle, and find it again only after they were closed.
             Err(TokenError::Lost { .. }) => self.try_mac(pin, message, if_missing),

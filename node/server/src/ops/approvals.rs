@@ -23,7 +23,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`ApprovalReader::new`], and `Code::Unavailable`.
-    pub async fn awaited_releases(
+    pub(crate) async fn awaited_releases(
         &self,
         caller: Option<&Caller>,
         document: DocumentId,
@@ -39,7 +39,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`ApprovalReader::new`].
-    pub fn awaited_requests(
+    pub(crate) fn awaited_requests(
         &self,
         caller: Option<&Caller>,
         document: DocumentId,

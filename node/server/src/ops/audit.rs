@@ -16,7 +16,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::SessionRequired`], [`WireError::refused`], [`Code::Unavailable`].
-    pub async fn audit_page(
+    pub(crate) async fn audit_page(
         self: &Arc<Self>,
         caller: Option<&Caller>,
         query: AuditQuery,
@@ -29,7 +29,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::audit_page`].
-    pub async fn audit_copies(
+    pub(crate) async fn audit_copies(
         self: &Arc<Self>,
         caller: Option<&Caller>,
         query: AuditQuery,

@@ -13,8 +13,8 @@ use keymesh_advisor::access::{Access, Machines, holders, purpose};
 use keymesh_advisor::fleets::Obstacle;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::ApprovalLogs;
+use keymesh_advisor::proposal::Details;
 use keymesh_advisor::proposal::GatheredDetails;
-use keymesh_advisor::proposal::{Details, Lines};
 use keymesh_entries::visible_part::VisiblePart;
 use keymesh_mesh::release::QuoteStatus;
 use keymesh_mesh::state::tenant::Fleet;
@@ -28,8 +28,9 @@ use keymesh_wire::time::WallTime;
 use tokio::sync::oneshot;
 
 pub use self::peers::Missing;
-pub use self::releases::{Line, ReleaseCount, Releases};
-pub use self::waiting::AllWaiting;
+pub use self::releases::Line;
+pub(crate) use self::releases::{ReleaseCount, Releases};
+pub(crate) use self::waiting::AllWaiting;
 use super::{Caller, Reader};
 use crate::clock;
 use crate::node::Node;
@@ -40,17 +41,17 @@ use keymesh_entries::changes::Change;
 /// Maximum number of entries on a page.
 pub const PAGE: usize = 100;
 /// Maximum number of machines for which a page evaluates the policies.
-pub const MAX_EVALUATED: usize = 20_000;
+pub(crate) const MAX_EVALUATED: usize = 20_000;
 /// Maximum number of tenants that are examined for a page.
 const MAX_EXAMINED_TENANTS: usize = 10_000;
 
 /// Returns the principal and tenant with whose rights a visitor reads.
-pub fn caller_of(visitor: &Visitor) -> Caller {
+pub(crate) fn caller_of(visitor: &Visitor) -> Caller {
     Caller { principal: visitor.principal, tenant: visitor.tenant, quote: QuoteStatus::Missing }
 }
 
 /// A tenant as a visitor sees it.
-pub struct VisibleTenant(VisiblePart);
+pub(crate) struct VisibleTenant(VisiblePart);
 
 impl VisibleTenant {
     /// Returns the visible part. Only a whole tenant contains machines and revocations.
@@ -76,7 +77,7 @@ impl VisibleTenant {
 
 /// Tenants in which a principal sees something.
 #[derive(Debug, Default)]
-pub struct TenantPage {
+pub(crate) struct TenantPage {
     /// Ids and names.
     pub tenants: Vec<(TenantId, String)>,
     /// The value of `after` for the next page.
@@ -85,7 +86,7 @@ pub struct TenantPage {
 
 /// Machines that would get a key now.
 #[derive(Debug, Default)]
-pub struct Openers {
+pub(crate) struct Openers {
     pub machines: Vec<Opener>,
     /// The number of machines for which the policies were evaluated.
     pub examined: usize,
@@ -97,10 +98,10 @@ pub struct Openers {
 
 /// A machine that would get a key now.
 #[derive(Debug, Clone)]
-pub struct Opener {
+pub(crate) struct Opener {
     pub facts: InstanceFacts,
-    /// True if it gets the key only for a volume, not for a service.
-    pub is_for_volumes: bool,
+    /// For what it gets the key, such as `volumes and services`.
+    pub purpose: String,
 }
 
 impl Node {
@@ -109,7 +110,7 @@ impl Node {
     /// # Errors
     /// [`Code::SessionRequired`], [`WireError::refused`]; for callers who see something also [`Code::NotFound`] if the
     /// node serves no console, and [`Code::Throttled`].
-    pub fn open_console(&self, caller: Option<&Caller>) -> Result<ConsoleLink, WireError> {
+    pub(crate) fn open_console(&self, caller: Option<&Caller>) -> Result<ConsoleLink, WireError> {
         let no_session = || WireError::new(Code::SessionRequired, "open a session for the tenant on this connection");
         let caller = caller.ok_or_else(no_session)?;
         self.visible_tenant(caller)?;
@@ -125,7 +126,7 @@ impl Node {
     ///
     /// # Errors
     /// [`WireError::refused`]; for authorised callers also [`Code::NotServedHere`].
-    pub fn visible_tenant(&self, caller: &Caller) -> Result<VisibleTenant, WireError> {
+    pub(crate) fn visible_tenant(&self, caller: &Caller) -> Result<VisibleTenant, WireError> {
         self.visible_part(Some(caller), caller.tenant.into()).map(VisibleTenant)
     }
 
@@ -133,7 +134,11 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::Unavailable`].
-    pub async fn tenants_of(&self, principal: PrincipalId, after: Option<TenantId>) -> Result<TenantPage, WireError> {
+    pub(crate) async fn tenants_of(
+        &self,
+        principal: PrincipalId,
+        after: Option<TenantId>,
+    ) -> Result<TenantPage, WireError> {
         let view = self.view();
         self.search(move || tenants_of(&view, principal, after)).await
     }
@@ -143,7 +148,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::visible_tenant`], and [`Code::Unavailable`].
-    pub async fn read_keys<T: Send + 'static>(
+    pub(crate) async fn read_keys<T: Send + 'static>(
         &self,
         caller: &Caller,
         read: impl FnOnce(&TenantState) -> T + Send + 'static,
@@ -156,7 +161,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::read_keys`].
-    pub async fn read_machines<T: Send + 'static>(
+    pub(crate) async fn read_machines<T: Send + 'static>(
         &self,
         caller: &Caller,
         read: impl FnOnce(&TenantState) -> T + Send + 'static,
@@ -169,7 +174,7 @@ impl Node {
     ///
     /// # Errors
     /// [`WireError::refused`], [`Code::Unavailable`].
-    pub async fn latest_changes(&self, caller: &Caller) -> Result<Vec<Change>, WireError> {
+    pub(crate) async fn latest_changes(&self, caller: &Caller) -> Result<Vec<Change>, WireError> {
         let ((to, changes), names) = (oneshot::channel(), self.names_for(caller)?);
         self.ask_document(caller.tenant.into(), DocumentQuery::Changes(names, to), changes).await
     }
@@ -185,19 +190,6 @@ impl Node {
     ) -> Result<Vec<(Change, GatheredDetails)>, WireError> {
         let ((to, proposals), names) = (oneshot::channel(), self.names_for(caller)?);
         self.ask_document(caller.tenant.into(), DocumentQuery::Proposals(ids, names, to), proposals).await
-    }
-
-    /// Like [`Node::proposals`], with the lines that `keymesh pending` prints.
-    ///
-    /// # Errors
-    /// As [`Node::latest_changes`].
-    pub async fn proposals_in_detail(
-        &self,
-        caller: &Caller,
-        ids: Vec<StatementId>,
-    ) -> Result<Vec<(Change, Lines)>, WireError> {
-        let assessed = self.assessed_proposals(caller, ids).await?;
-        Ok(assessed.into_iter().map(|(change, details)| (change, details.lines)).collect())
     }
 
     /// Like [`Node::proposals`], with all details.
@@ -222,27 +214,16 @@ impl Node {
         Ok(names.with_tenant(tenant.tenant()))
     }
 
-    /// Returns the machines that would get a key now, of those that `wants` accepts, for callers who may see the whole
-    /// tenant.
+    /// Returns the machines that would get a key now, and for what each gets it.
     ///
     /// # Errors
     /// [`WireError::refused`]; for authorised callers also [`Code::NotFound`] and [`Code::Unavailable`].
-    pub async fn openers_of(
+    pub(crate) async fn openers_of(
         &self,
         caller: &Caller,
         key: KeyId,
         wants: impl Fn(&InstanceFacts) -> bool + Send + 'static,
     ) -> Result<Openers, WireError> {
-        Ok(self.openers_with_purposes(caller, key, wants).await?.0)
-    }
-
-    /// Like [`Node::openers_of`], and describes for what each machine gets the key.
-    pub(crate) async fn openers_with_purposes(
-        &self,
-        caller: &Caller,
-        key: KeyId,
-        wants: impl Fn(&InstanceFacts) -> bool + Send + 'static,
-    ) -> Result<(Openers, Vec<String>), WireError> {
         let tenant = self.visible_tenant(caller)?.whole().cloned().ok_or_else(WireError::refused)?;
         if !tenant.tenant().keys.contains_key(&key) {
             return Err(WireError::new(Code::NotFound, format!("the tenant has no key {key}")));
@@ -272,15 +253,10 @@ fn tenants_of(view: &View, principal: PrincipalId, after: Option<TenantId>) -> T
     page
 }
 
-fn openers_of(
-    tenant: &Arc<TenantView>,
-    key: KeyId,
-    wants: impl Fn(&InstanceFacts) -> bool,
-    now: WallTime,
-) -> (Openers, Vec<String>) {
+fn openers_of(tenant: &Arc<TenantView>, key: KeyId, wants: impl Fn(&InstanceFacts) -> bool, now: WallTime) -> Openers {
     let all =
         Machines::with_renewals(tenant, tenant.tenant().keys.get(&key).into_iter().flat_map(|key| holders(key)), now);
-    let (all, mut purposes) = (all.with_heirs(key).unwrap_or(all), Vec::new());
+    let all = all.with_heirs(key).unwrap_or(all);
     // How often nodes used approvals is in all of their logs, and this node has only its own.
     let (logs, mut found) = (ApprovalLogs::default(), Openers::default());
     let machines =
@@ -296,11 +272,11 @@ fn openers_of(
             let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
             let own = if is_for_volumes { "volumes" } else { "volumes and services" };
             let heir = if must_inherit { ", as an heir" } else { "" };
-            purposes.push(purpose(&format!("{own}{heir}"), &clients, must_renew));
-            found.machines.push(Opener { facts: facts.clone(), is_for_volumes });
+            let purpose = purpose(&format!("{own}{heir}"), &clients, must_renew);
+            found.machines.push(Opener { facts: facts.clone(), purpose });
         } else if !outlook.unknown.is_empty() {
             found.uncertain += 1;
         }
     }
-    (found, purposes)
+    found
 }

@@ -31,7 +31,7 @@ impl Node {
     /// # Errors
     /// [`Code::QuorumUnavailable`] if too few custodians have heard of a machine that could lose its keys, so that it tries
     /// another node; [`WireError::refused`] for strangers; and the errors of invalid or too many requests.
-    pub async fn report_disks(
+    pub(crate) async fn report_disks(
         self: &Arc<Self>,
         sent: SendReport,
         allowance: &Allowance,
@@ -102,7 +102,7 @@ impl Node {
     ///
     /// # Errors
     /// Unless the caller may read the whole tenant.
-    pub async fn disk_requests(
+    pub(crate) async fn disk_requests(
         &self,
         caller: Option<&Caller>,
         document: DocumentId,

@@ -66,7 +66,7 @@ impl Node {
     ///
     /// # Errors
     /// Those of [`sealing_keys`]; [`Code::Throttled`].
-    pub fn sealing_keys(&self, caller: &Caller, allowance: &Allowance) -> Result<SealingKeys, WireError> {
+    pub(crate) fn sealing_keys(&self, caller: &Caller, allowance: &Allowance) -> Result<SealingKeys, WireError> {
         self.spend(&allowance.renewals, &self.shared.renewals, 1)?;
         sealing_keys(&self.view(), caller)
     }
@@ -75,7 +75,7 @@ impl Node {
     ///
     /// # Errors
     /// Like [`Node::enrol`].
-    pub async fn add_own_version(
+    pub(crate) async fn add_own_version(
         self: &Arc<Self>,
         asked: AddOwnVersion,
         allowance: &Allowance,

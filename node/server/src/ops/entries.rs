@@ -33,7 +33,7 @@ impl Node {
     /// # Errors
     /// `Code::SessionRequired`, [`WireError::refused`]; for authorised callers also `Code::NotServedHere`, and
     /// `Code::TooLarge` for a tenant that can only be read as a whole.
-    pub fn overview(&self, caller: Option<&Caller>, document: DocumentId) -> Result<TenantOverview, WireError> {
+    pub(crate) fn overview(&self, caller: Option<&Caller>, document: DocumentId) -> Result<TenantOverview, WireError> {
         let mut overview = self.visible_part(caller, document)?.overview()?;
         if self.entries.shows_false_publics.load(Ordering::Relaxed) {
             let mine = *self.identity.sealing().public().as_bytes();
@@ -44,7 +44,7 @@ impl Node {
     }
 
     /// Starts or stops showing a public key of this node's own for every generation, as a key thief would.
-    pub fn show_false_publics(&self, is_active: bool) {
+    pub(crate) fn show_false_publics(&self, is_active: bool) {
         self.entries.shows_false_publics.store(is_active, Ordering::Relaxed);
     }
 
@@ -103,7 +103,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::overview`]; `Code::NotFound` if the caller does not see the key, or this node lacks its ciphertexts.
-    pub async fn key_length(
+    pub(crate) async fn key_length(
         &self,
         caller: Option<&Caller>,
         document: DocumentId,

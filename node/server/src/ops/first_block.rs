@@ -19,7 +19,11 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::NotAuthorised`], [`Code::Throttled`], [`Code::Unavailable`].
-    pub async fn pin_first_block(&self, allowance: &Allowance, first: &FirstBlock) -> Result<Submitted, WireError> {
+    pub(crate) async fn pin_first_block(
+        &self,
+        allowance: &Allowance,
+        first: &FirstBlock,
+    ) -> Result<Submitted, WireError> {
         self.spend(&allowance.statements, &self.shared.statements, 1)?;
         let (secret, block, restores) = (invite::invite_secret(&self.identity), first.block, first.restores.clone());
         if !invite::is_first_block_proof(&secret, self.mesh, block, &restores, &first.proof) {

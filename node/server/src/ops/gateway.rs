@@ -33,7 +33,7 @@ impl Node {
     /// [`WireError::refused`]; [`Code::Throttled`] if the client has used up its hourly limit;
     /// [`Code::QuorumUnavailable`], [`Code::ClockDifference`], [`Code::Stale`], [`Code::Malformed`],
     /// [`Code::SessionInvalid`], [`Code::NotServedHere`], [`Code::Unavailable`].
-    pub async fn use_for_client(
+    pub(crate) async fn use_for_client(
         self: &Arc<Self>,
         asked: GatewayUse,
         hybrid: Option<HybridPublic>,

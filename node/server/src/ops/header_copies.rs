@@ -27,7 +27,7 @@ impl Node {
     /// # Errors
     /// [`WireError::refused`] if the caller may not use the key, [`Code::UpgradeRequired`] if the tenant's level is too
     /// low, and the errors of invalid or too many requests.
-    pub async fn store_header_copy(
+    pub(crate) async fn store_header_copy(
         &self,
         caller: &Caller,
         asked: StoreHeaderCopy,
@@ -68,7 +68,7 @@ impl Node {
     ///
     /// # Errors
     /// [`WireError::refused`] if the caller may not use the key, [`Code::Throttled`], [`Code::NotServedHere`].
-    pub async fn find_header_copies(
+    pub(crate) async fn find_header_copies(
         &self,
         caller: &Caller,
         asked: FindHeaderCopies,

@@ -26,7 +26,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use keymesh_entries::reader::{Reader, served};
-pub use keymesh_entries::session::Caller;
+pub(crate) use keymesh_entries::session::Caller;
 use keymesh_mesh::replica::Input;
 use keymesh_wire::api::Submitted;
 use keymesh_wire::error::{Code, WireError};
@@ -39,10 +39,10 @@ use crate::rate::Bucket;
 pub use release::Released;
 
 /// Time that a release waits for a lease.
-pub const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const LEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason that a node records if it would have permitted a request, but the custodians did not.
-pub const REFUSED_BY_CUSTODIANS: &str = "custodians refused; their audit logs say why";
+pub(crate) const REFUSED_BY_CUSTODIANS: &str = "custodians refused; their audit logs say why";
 
 impl Node {
     /// Submits statements and ciphertexts, and returns once they are on disk.

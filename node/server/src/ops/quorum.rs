@@ -67,7 +67,7 @@ impl Node {
     /// [`WireError::refused`], [`Code::QuorumUnavailable`], [`Code::ClockDifference`], [`Code::Stale`],
     /// [`Code::Malformed`], [`Code::SessionInvalid`], [`Code::NotServedHere`], [`Code::Throttled`],
     /// [`Code::Unavailable`].
-    pub async fn quorum_release(
+    pub(crate) async fn quorum_release(
         self: &Arc<Self>,
         asked: QuorumRelease,
         hybrid: Option<HybridPublic>,

@@ -25,7 +25,7 @@ use crate::node::{Command, Node, unavailable};
 
 impl Node {
     /// Returns the information that clients get before they prove an identity.
-    pub fn info(&self) -> NodeInfo {
+    pub(crate) fn info(&self) -> NodeInfo {
         NodeInfo { mesh: self.mesh, node: self.me, level: LEVEL, time: clock::wall(), version: version() }
     }
 
@@ -40,7 +40,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::Throttled`].
-    pub fn exchange_addresses(&self, allowance: &Allowance, theirs: &Addresses) -> Result<Addresses, WireError> {
+    pub(crate) fn exchange_addresses(&self, allowance: &Allowance, theirs: &Addresses) -> Result<Addresses, WireError> {
         let amount = u32::try_from(theirs.records.len().max(1)).unwrap_or(u32::MAX);
         self.spend(&allowance.statements, &self.shared.statements, amount)?;
         self.learn_addresses(&self.me, &theirs.records);
@@ -134,7 +134,12 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::document`].
-    pub async fn blob(&self, caller: Option<&Caller>, document: DocumentId, hash: BlobHash) -> Result<Blob, WireError> {
+    pub(crate) async fn blob(
+        &self,
+        caller: Option<&Caller>,
+        document: DocumentId,
+        hash: BlobHash,
+    ) -> Result<Blob, WireError> {
         if document != DocumentId::from(self.mesh) {
             Reader::new(&self.view(), caller, document.into())?.ensure_ciphertexts()?;
         }

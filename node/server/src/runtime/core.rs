@@ -262,7 +262,7 @@ impl Core {
 
     /// Publishes the members of the mesh to clients. Call this before a door opens, because clients leave a node that
     /// cannot prove its membership.
-    pub fn refresh_membership(&self) {
+    pub(crate) fn refresh_membership(&self) {
         let mesh = DocumentId::from(self.node.mesh);
         let statements = self.replica.statements(&mesh).unwrap_or_default();
         if let Err(error) = self.disk.mesh.write(&statements) {

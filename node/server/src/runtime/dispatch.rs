@@ -126,7 +126,7 @@ pub async fn custody(node: &Arc<Node>, from: NodeId, message: CustodyMessage) {
 }
 
 /// Handles a message of the core to this node itself, which may be one of the custodians that it queries.
-pub fn to_myself(node: &Arc<Node>, runtime: &Handle, channel: replica::Channel, frame: &[u8]) {
+pub(crate) fn to_myself(node: &Arc<Node>, runtime: &Handle, channel: replica::Channel, frame: &[u8]) {
     match (channel, CustodyMessage::from_frame(frame)) {
         (replica::Channel::Custody, Ok(message)) => {
             let node = node.clone();
@@ -143,7 +143,7 @@ fn hello(node: &Node) -> CustodyMessage {
 }
 
 /// Sends hellos every two seconds, monitors the clocks, wipes old seeds, and stores the audit heads of peers.
-pub async fn hellos(node: Arc<Node>, store: Arc<RedbStore>) {
+pub(crate) async fn hellos(node: Arc<Node>, store: Arc<RedbStore>) {
     let mut ticks = tokio::time::interval(HELLO_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut count: u32 = 0;

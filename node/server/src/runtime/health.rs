@@ -58,7 +58,7 @@ const CONSOLE_CERTIFICATE_WARNING: Millis = Millis::seconds(14 * 24 * 3600);
 
 /// Regularly queries the core for documents in which its peers are ahead, and for limits. The reply shows that
 /// the core is working.
-pub async fn watch_core(node: Arc<Node>) {
+pub(crate) async fn watch_core(node: Arc<Node>) {
     loop {
         let (to, answer) = oneshot::channel();
         if node.commands.send(Command::Behind(node.peers.up(), to)).await.is_err() {

@@ -9,10 +9,10 @@
 
 pub mod addresses;
 pub mod core;
-pub mod dispatch;
+pub(crate) mod dispatch;
 pub mod hardware;
 pub mod health;
-pub mod introduce;
+pub(crate) mod introduce;
 pub mod issuers;
 pub mod join;
 pub mod lifetimes;

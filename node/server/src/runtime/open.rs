@@ -41,7 +41,7 @@ use crate::node::warnings::Warning;
 use crate::node_key::{self, NodeKey};
 
 /// Name of the file, next to the configuration, from which a new node reads the mesh's genesis.
-pub const GENESIS_FILE: &str = "mesh.genesis";
+pub(crate) const GENESIS_FILE: &str = "mesh.genesis";
 
 /// A node's disk, opened and verified.
 pub struct Opened {

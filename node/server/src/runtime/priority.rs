@@ -20,7 +20,7 @@ const TIME_SLICE_NS: u64 = 100_000_000;
 /// # Errors
 /// The kernel's error.
 #[allow(unsafe_code)] // None of our dependencies supports time slices.
-pub fn lower_priority() -> io::Result<()> {
+pub(crate) fn lower_priority() -> io::Result<()> {
     let wanted = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
         sched_policy: libc::SCHED_BATCH as u32,

@@ -29,7 +29,7 @@ const STORE_LEVEL: u32 = 1;
 const ROLLBACK_WARNING_TIME: Millis = Millis::seconds(24 * 3600);
 
 /// A store that was verified.
-pub struct Loaded {
+pub(crate) struct Loaded {
     pub store: RedbStore,
     /// The number of statements in it.
     pub statements: usize,
@@ -41,7 +41,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// [`DiskError`] if the store belongs to another mesh or a newer program, or cannot be read.
-pub fn open_store(mesh: MeshId, data: &DataDir, warnings: &mut Vec<Warning>) -> Result<Loaded, DiskError> {
+pub(crate) fn open_store(mesh: MeshId, data: &DataDir, warnings: &mut Vec<Warning>) -> Result<Loaded, DiskError> {
     let own = DocumentId::from(mesh);
     let (mut statements, mut knows_mesh) = (0, false);
     let opened = data.store_reading(mesh, STORE_LEVEL, &mut |family, key, _| {
@@ -80,7 +80,7 @@ pub fn open_store(mesh: MeshId, data: &DataDir, warnings: &mut Vec<Warning>) -> 
 }
 
 /// Returns a warning for each damaged store that is still there, with what to do about it.
-pub fn kept_stores(data: &DataDir) -> Result<Vec<Warning>, DiskError> {
+pub(crate) fn kept_stores(data: &DataDir) -> Result<Vec<Warning>, DiskError> {
     let warning = |kept: PathBuf| {
         let what = format!(
             "{} is a damaged store, from which this node has read the intact statements; keep it until `keymesh \

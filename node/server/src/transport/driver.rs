@@ -369,15 +369,11 @@ impl Driver {
 
     fn on_ping(&mut self, event: ping::Event) {
         let Some(peer) = self.peers.get_mut(&event.peer) else { return };
-        match event.result {
-            Ok(round_trip) => {
-                peer.answered(event.connection);
-                if peer.link.is_up() {
-                    peer.link.set_round_trip(round_trip);
-                }
-            }
-            // The beat already counts this silence, and libp2p reopens a broken stream.
-            Err(_) => {}
+        // The beat already counts a failure as silence, and libp2p reopens a broken stream.
+        let Ok(round_trip) = event.result else { return };
+        peer.answered(event.connection);
+        if peer.link.is_up() {
+            peer.link.set_round_trip(round_trip);
         }
     }
 

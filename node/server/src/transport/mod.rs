@@ -42,7 +42,7 @@ use tokio::sync::watch;
 
 pub use config::{Carrier, Channel, Limits, MAX_FRAME, Rate, TransportConfig};
 pub use events::{Event, Events, Misbehaviour};
-pub use stats::{ChannelStats, PeerStats, Stats};
+pub(crate) use stats::Stats;
 
 use driver::{DesiredState, Driver, Links, Parts};
 use outbox::Refusal;
@@ -254,12 +254,12 @@ impl TransportHandle {
     }
 
     /// Returns true if a peer is connected and has accepted us.
-    pub fn is_connected(&self, peer: &NodeId) -> bool {
+    pub(crate) fn is_connected(&self, peer: &NodeId) -> bool {
         self.shared.links.load().get(peer).is_some_and(|link| link.is_up())
     }
 
     /// Returns the latest round-trip time of a ping to a peer; `None` if none was answered yet.
-    pub fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
+    pub(crate) fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
         self.shared.links.load().get(peer)?.round_trip()
     }
 

@@ -11,7 +11,7 @@ use super::{Facts, Reading};
 use crate::model::succession;
 
 /// The time for which a machine counts as new.
-pub const HOUR: Millis = Millis::seconds(3600);
+pub(crate) const HOUR: Millis = Millis::seconds(3600);
 
 /// A version that has enough votes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,25 +23,25 @@ pub struct OwnVersion {
 
 impl Facts {
     /// Returns the definition of a fleet, unless it is revoked or has several that differ.
-    pub fn open_fleet(&self, name: &str) -> Option<&NewFleet> {
+    pub(crate) fn open_fleet(&self, name: &str) -> Option<&NewFleet> {
         let (first, others) = self.fleets.get(name)?.split_first()?;
         let is_revoked = self.is_revoked(&Subject::Fleet(name.to_owned()));
         (!is_revoked && others.iter().all(|other| other == first)).then_some(first)
     }
 
     /// Returns the trusted issuer with this name, unless there are several.
-    pub fn issuer(&self, name: &str) -> Option<&Issuer> {
+    pub(crate) fn issuer(&self, name: &str) -> Option<&Issuer> {
         let mut named = self.issuers.values().filter(|issuer| issuer.name == name);
         named.next().filter(|_| named.next().is_none())
     }
 
     /// Returns true if a node's clock or the last block leaves an instance too few votes for the keys of a root.
-    pub fn has_ended(&self, root: RootId, instance: &str, now: WallTime) -> bool {
+    pub(crate) fn has_ended(&self, root: RootId, instance: &str, now: WallTime) -> bool {
         self.ends.get(&(root, instance.to_owned())).is_some_and(|end| *end <= now.max(self.clock))
     }
 
     /// Returns the instances whose votes have all ended before the last block, and count towards no hourly limit.
-    pub fn former_members(&self) -> BTreeSet<&String> {
+    pub(crate) fn former_members(&self) -> BTreeSet<&String> {
         let is_over = |vote: &EnrolmentVote| {
             let admitted = vote.term.and_then(|term| term.admitted);
             end_of(vote) <= self.clock && admitted.is_none_or(|at| at.plus(HOUR) <= self.clock)

@@ -25,7 +25,7 @@ impl<'s> Rights<'s> {
         std::iter::successors(self.followed(proposal), |place| self.followed(*place)).collect()
     }
 
-    pub fn steps_of(&self, proposal: usize) -> Vec<usize> {
+    pub(crate) fn steps_of(&self, proposal: usize) -> Vec<usize> {
         self.chain(proposal).into_iter().filter(|place| self.log.at(*place).is_step()).collect()
     }
 
@@ -57,7 +57,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if the proposal of a change can still take effect.
-    pub fn is_open_change(&self, proposal: usize) -> bool {
+    pub(crate) fn is_open_change(&self, proposal: usize) -> bool {
         let Some(settled) = &self.settled else { return false };
         let read = self.chain(proposal).last().and_then(|block| settled.number_of(*block));
         let Some(read) = read.filter(|read| *read >= settled.raised_to_level_6) else { return false };
@@ -85,7 +85,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns the open proposals that have the same steps as this one.
-    pub fn equal_changes(&self, proposal: usize) -> Vec<usize> {
+    pub(crate) fn equal_changes(&self, proposal: usize) -> Vec<usize> {
         self.with_same_steps(proposal).into_iter().filter(|other| self.is_open_change(*other)).collect()
     }
 
@@ -107,7 +107,7 @@ impl<'s> Rights<'s> {
     }
 
     /// Returns true if enough admins support an open change that has this step or proposal.
-    pub fn is_agreed_change(&self, place: usize) -> bool {
+    pub(crate) fn is_agreed_change(&self, place: usize) -> bool {
         let Some(settled) = &self.settled else { return false };
         let has_enough = |proposal: usize| {
             let signatures = self.with_endorsements(self.equal_changes(proposal)).into_iter();

@@ -8,7 +8,7 @@ use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, KeyState, NodeState};
 pub const STEPS: &[Step] = &[Step { name: "outage", weight: |model| model.weight(true, 2), run: outage }];
 
 /// Checks the answer of `why` about any machine and active key.
-pub fn why_is_true(life: &Life) -> Result<(), Fault> {
+pub(crate) fn why_is_true(life: &Life) -> Result<(), Fault> {
     let machine = life.dice.pick([life.model.permitted_machines(), life.model.revoked_machines()].concat());
     let key = life.dice.pick(life.model.keys_in(KeyState::Active));
     life.soon(|| compare(life, &machine, &key).map(drop))

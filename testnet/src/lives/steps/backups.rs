@@ -10,7 +10,7 @@ use crate::lives::model::{Backup, FOUNDERS, KeyState, Model, NodeState, Root};
 use crate::testnet::TIMEOUT;
 
 /// The recovery holders of every root, any two of whom recover it. `status` advises these names.
-pub const HOLDERS: [&str; 3] = ["ann", "bob", "carl"];
+pub(crate) const HOLDERS: [&str; 3] = ["ann", "bob", "carl"];
 
 pub const STEPS: &[Step] = &[
     Step {

@@ -11,9 +11,9 @@ use crate::lives::life::{Life, list, text};
 use crate::lives::model::{Data, FOUNDERS, KeyState, NodeState};
 use crate::topology::Place;
 
-pub const LAST_STEP: &str = "end-with-disaster";
+pub(crate) const LAST_STEP: &str = "end-with-disaster";
 /// The time within which running nodes write a change to their destinations.
-pub const WRITING_TIME: Duration = Duration::from_secs(3);
+pub(crate) const WRITING_TIME: Duration = Duration::from_secs(3);
 const MERGED: &str = "all.backup";
 const RESTORE: &str = "restore r1/invite.json r2/invite.json r3/invite.json";
 /// The number of rounds within which `keymesh restore` has to end, if all admins run it in each.
@@ -27,7 +27,7 @@ pub fn merge(life: &Life) -> Result<(), Fault> {
 }
 
 /// Does the same with only these destinations and this key.
-pub fn merge_from(life: &Life, destinations: &str, key: &str) -> Result<(), Fault> {
+pub(crate) fn merge_from(life: &Life, destinations: &str, key: &str) -> Result<(), Fault> {
     life.remove(MERGED);
     let line = format!("--json backup merge {destinations} --offline --holder {key} --out {MERGED}");
     let report = life.keymesh("ann").run(words(&line))?.printed().value;

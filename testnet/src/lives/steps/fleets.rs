@@ -15,7 +15,7 @@ use crate::lives::life::Life;
 use crate::lives::model::{Member, Model};
 use crate::metadata::wall_now;
 
-pub const FLEET: &str = "web";
+pub(crate) const FLEET: &str = "web";
 pub(super) const TEST: &str = "volume unlock --test --file data.img";
 
 pub const STEPS: &[Step] = &[

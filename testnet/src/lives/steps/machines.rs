@@ -91,7 +91,7 @@ pub fn revoke(life: &mut Life, person: &str, machine: &str) -> Result<(), Fault>
     Ok(())
 }
 
-pub fn format_volume(life: &mut Life, file: &str, machine: &str, key: &str) -> Result<(), Fault> {
+pub(crate) fn format_volume(life: &mut Life, file: &str, machine: &str, key: &str) -> Result<(), Fault> {
     production::ensure_holders(life)?;
     let (version, id) = (life.newest(key)?, life.model.keys[key].id.clone());
     life.on_machine(machine, &format!("volume format --file {file} --size 20M --key {id}"))?;
@@ -99,7 +99,7 @@ pub fn format_volume(life: &mut Life, file: &str, machine: &str, key: &str) -> R
     note_volume(life, file, MachineData { machine, key, version, is_volume: true, was_warned: false })
 }
 
-pub fn rotate_volume(life: &mut Life, file: &str) -> Result<(), Fault> {
+pub(crate) fn rotate_volume(life: &mut Life, file: &str) -> Result<(), Fault> {
     let Data::Machine(before) = life.model.data[file].clone() else { unreachable!("only machines have volumes") };
     production::ensure_holders(life)?;
     let version = life.newest(&before.key)?;
@@ -130,6 +130,6 @@ fn machine_and_key(life: &Life) -> (String, String) {
     (life.dice.pick(life.model.permitted_machines()), life.dice.pick(life.model.keys_in(KeyState::Active)))
 }
 
-pub fn revocable(model: &Model) -> Vec<String> {
+pub(crate) fn revocable(model: &Model) -> Vec<String> {
     model.permitted_machines().into_iter().filter(|name| name != FIRST_MACHINE).collect()
 }

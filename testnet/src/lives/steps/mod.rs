@@ -29,7 +29,7 @@ pub mod refusals;
 mod reinstallation;
 mod reports;
 pub mod roots;
-pub mod second_tenant;
+pub(crate) mod second_tenant;
 mod tenant_file;
 pub mod time;
 

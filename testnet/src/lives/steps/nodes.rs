@@ -154,7 +154,7 @@ fn cut_off(life: &mut Life) -> Result<(), Fault> {
 }
 
 /// Returns true if this many nodes can be added.
-pub fn has_room(model: &Model, nodes: usize) -> bool {
+pub(crate) fn has_room(model: &Model, nodes: usize) -> bool {
     model.can_change_nodes() && model.running_nodes().len() + nodes <= MOST_NODES
 }
 
@@ -179,7 +179,7 @@ pub fn add(life: &mut Life, count: usize) -> Result<Vec<String>, Fault> {
 }
 
 /// Writes the machines' `agent.toml` with the present nodes.
-pub fn configure_machines(life: &mut Life) -> Result<(), Fault> {
+pub(crate) fn configure_machines(life: &mut Life) -> Result<(), Fault> {
     life.remove("agent.toml");
     life.must("ann", &format!("agent config --out agent.toml --metadata {}", life.metadata)).map(drop)
 }

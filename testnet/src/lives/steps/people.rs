@@ -10,7 +10,7 @@ use crate::lives::life::{Life, text};
 use crate::lives::model::FOUNDERS;
 
 /// The file with which people find the mesh.
-pub const INVITATION: &str = "demo.json";
+pub(crate) const INVITATION: &str = "demo.json";
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -160,6 +160,6 @@ pub fn invite(life: &mut Life, person: &str) -> Result<(), Fault> {
     accept_invitation(life, person)
 }
 
-pub fn accept_invitation(life: &mut Life, person: &str) -> Result<(), Fault> {
+pub(crate) fn accept_invitation(life: &mut Life, person: &str) -> Result<(), Fault> {
     life.must(person, &format!("context set --invitation {INVITATION} --key people/{person}.key")).map(drop)
 }

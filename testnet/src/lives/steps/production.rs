@@ -11,9 +11,9 @@ use crate::lives::fault::Fault;
 use crate::lives::life::Life;
 use crate::lives::model::{FIRST_MACHINE, Model};
 
-pub const SET_UP: &str = "set-up-production";
+pub(crate) const SET_UP: &str = "set-up-production";
 /// The directories to which all nodes back up.
-pub const DESTINATIONS: [&str; 2] = ["east", "west"];
+pub(crate) const DESTINATIONS: [&str; 2] = ["east", "west"];
 
 pub const STEPS: &[Step] = &[
     Step { name: SET_UP, weight: |model| model.weight(!model.is_production && !model.has_clients, 1), run: set_up },
@@ -67,7 +67,7 @@ pub const STEPS: &[Step] = &[
 ];
 
 /// Names recovery holders if new key slots would wait for them.
-pub fn ensure_holders(life: &mut Life) -> Result<(), Fault> {
+pub(crate) fn ensure_holders(life: &mut Life) -> Result<(), Fault> {
     if life.model.is_production && life.model.root().holders.is_none() { roots::name_holders(life) } else { Ok(()) }
 }
 

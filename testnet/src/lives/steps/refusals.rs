@@ -6,7 +6,7 @@ use crate::lives::fault::{Check, Fault};
 use crate::lives::life::Life;
 use crate::lives::model::FOUNDERS;
 
-pub const STEP: &str = "end-refusals";
+pub(crate) const STEP: &str = "end-refusals";
 
 pub const STEPS: &[Step] = &[Step { name: STEP, weight: |model| model.weight(true, 1), run }];
 

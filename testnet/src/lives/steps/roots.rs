@@ -7,7 +7,7 @@ use crate::lives::gateway::CLIENTS;
 use crate::lives::life::Life;
 use crate::lives::model::{Data, KeyState, Model, Root};
 
-pub const ADD_COMMITTEE: &str = "add-committee";
+pub(crate) const ADD_COMMITTEE: &str = "add-committee";
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -71,7 +71,7 @@ pub fn drill(life: &mut Life) -> Result<(), Fault> {
     life.must(&person, &format!("root drill {answers} --request {request}.request")).map(drop)
 }
 
-pub fn name_holders(life: &mut Life) -> Result<(), Fault> {
+pub(crate) fn name_holders(life: &mut Life) -> Result<(), Fault> {
     let cards = backups::HOLDERS.map(|holder| format!("{holder}.holder")).join(" ");
     life.must_agree(&format!("root holders {cards} --threshold 2 --root {}", life.model.root().id))?;
     life.await_roots("the root has no recovery holders", |model| model.root().holders.is_some())

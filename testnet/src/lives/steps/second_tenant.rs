@@ -5,8 +5,8 @@ use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list};
 use crate::lives::model::{FIRST_KEY, FOUNDERS};
 
-pub const STEP: &str = "add-second-tenant";
-pub const OPTION: &str = "--tenant twin";
+pub(crate) const STEP: &str = "add-second-tenant";
+pub(crate) const OPTION: &str = "--tenant twin";
 
 pub const STEPS: &[Step] = &[Step {
     name: STEP,

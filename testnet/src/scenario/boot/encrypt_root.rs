@@ -31,7 +31,7 @@ impl Boot {
     }
 }
 
-pub const REMOVED: Step<Boot> = Step {
+pub(crate) const REMOVED: Step<Boot> = Step {
     name: "removed",
     title: "`encrypt-root --undo` and `boot remove` undo everything: the machine boots as before, without the agent",
     run: |scenario, report| {
@@ -70,7 +70,7 @@ const RESUME_ENCRYPTION: &str = "
     mount -o remount,ro /
 ";
 
-pub const ENCRYPT_ROOT: Step<Boot> = Step {
+pub(crate) const ENCRYPT_ROOT: Step<Boot> = Step {
     name: "encrypt-root",
     title: "The root of a running machine is encrypted in place, and the power fails halfway",
     run: |scenario, report| {
@@ -137,7 +137,7 @@ const KILL_AT_PROGRAM: &str = "
     }
 ";
 
-pub const CLOUD_IMAGE: Step<Boot> = Step {
+pub(crate) const CLOUD_IMAGE: Step<Boot> = Step {
     name: "cloud-image",
     title: "On a typical cloud image, /boot moves to a partition that GRUB reads, and the root is encrypted",
     run: |scenario, report| {
@@ -163,7 +163,7 @@ pub const CLOUD_IMAGE: Step<Boot> = Step {
     },
 };
 
-pub const DRACUT: Step<Boot> = Step {
+pub(crate) const DRACUT: Step<Boot> = Step {
     name: "dracut",
     title: "With dracut, an ext4 root is shrunk and becomes a volume, which opens again after a power cut",
     run: |scenario, report| {
@@ -191,7 +191,7 @@ pub const DRACUT: Step<Boot> = Step {
 
 const OVMF: &str = "/usr/share/ovmf/OVMF.fd";
 
-pub const UEFI: Step<Boot> = Step {
+pub(crate) const UEFI: Step<Boot> = Step {
     name: "uefi",
     title: "With dracut, UEFI and XFS, /boot moves, the whole root is encrypted, and the next initramfs opens it",
     run: |scenario, report| {

@@ -30,12 +30,12 @@ fn eventually<T>(net: &Testnet, what: &str, request: impl Fn() -> Result<T, Requ
 /// Returns the number of writes that ended like this at a gateway.
 fn writes(gateway: &GatewayMachine, protocol: &str, outcome: &str) -> Result<usize, TestnetError> {
     let (_, metrics) = get_plain(gateway.addresses.monitoring, "/metrics")?;
-    let name = format!("keymesh_gateway_writes_total{{protocol=\"{protocol}\",outcome=\"{outcome}\"}} ");
+    let name = format!("keymesh_gateway_writes_total{{outcome=\"{outcome}\",protocol=\"{protocol}\"}} ");
     let count = metrics.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok());
     count.ok_or_else(|| TestnetError::Unexpected(format!("the gateway has no metric {name}")))
 }
 
-pub const OWN_KEYS: Step<Clients> = Step {
+pub(crate) const OWN_KEYS: Step<Clients> = Step {
     name: "own-keys",
     title: "Admins cannot replace or rename what clients have stored",
     run: |scenario, report| {
@@ -74,7 +74,7 @@ pub const OWN_KEYS: Step<Clients> = Step {
     },
 };
 
-pub const UNKNOWN: Step<Clients> = Step {
+pub(crate) const UNKNOWN: Step<Clients> = Step {
     name: "unknown-outcome",
     title: "Only three custodians store a write; the client is told so, and its retry finds the first object",
     run: |scenario, report| {
@@ -107,7 +107,7 @@ pub const UNKNOWN: Step<Clients> = Step {
     },
 };
 
-pub const MISSING: Step<Clients> = Step {
+pub(crate) const MISSING: Step<Clients> = Step {
     name: "missing-custodians",
     title: "Two custodians are missing: reads continue, and writes fail without changing anything",
     run: |scenario, report| {
@@ -136,7 +136,7 @@ pub const MISSING: Step<Clients> = Step {
     },
 };
 
-pub const RESTORED: Step<Clients> = Step {
+pub(crate) const RESTORED: Step<Clients> = Step {
     name: "restored-gateway",
     title: "A gateway is revoked and restored, and the writes that were refused in between never count",
     run: |scenario, report| {
@@ -170,7 +170,7 @@ pub const RESTORED: Step<Clients> = Step {
     },
 };
 
-pub const WRONG_CLOCK: Step<Clients> = Step {
+pub(crate) const WRONG_CLOCK: Step<Clients> = Step {
     name: "wrong-clock",
     title: "A gateway whose clock is wrong reports that it is not healthy",
     run: |scenario, report| {

@@ -60,12 +60,12 @@ impl Member {
         Ok(())
     }
 
-    pub fn attach_data(&mut self) -> Result<(), TestnetError> {
+    pub(crate) fn attach_data(&mut self) -> Result<(), TestnetError> {
         self.machine.disks.attach_data(self.running.as_mut().ok_or_else(switched_off)?)
     }
 
     /// Shuts the machine down, which must not need one of systemd's time-outs.
-    pub fn shut_down(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
+    pub(crate) fn shut_down(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
         let (machine, started) = (self.running()?, Instant::now());
         let before = machine.guest.shown().len();
         machine.power_off(TIMEOUT)?;
@@ -78,24 +78,24 @@ impl Member {
     }
 
     /// Waits until the machine restarts itself, and lets it boot again.
-    pub fn follow_restart(&mut self) -> Result<(), TestnetError> {
+    pub(crate) fn follow_restart(&mut self) -> Result<(), TestnetError> {
         self.running()?.guest.wait_for_end(TIMEOUT)?;
         self.boot("")
     }
 
     /// Takes the data disk of a machine that is switched off, and expects its file there.
-    pub fn take_disk(&mut self, of: &Self) -> Result<(), TestnetError> {
+    pub(crate) fn take_disk(&mut self, of: &Self) -> Result<(), TestnetError> {
         self.written.clone_from(&of.written);
         self.machine.disks.add_data_of(Some(&of.machine.disks))
     }
 
     /// Returns the console's output in this boot.
-    pub fn shown(&mut self) -> Result<String, TestnetError> {
+    pub(crate) fn shown(&mut self) -> Result<String, TestnetError> {
         Ok(self.running()?.guest.shown())
     }
 
     /// Cuts the power, and returns the console's output.
-    pub fn cut_power(&mut self) -> Result<String, TestnetError> {
+    pub(crate) fn cut_power(&mut self) -> Result<String, TestnetError> {
         let guest = self.running.take().ok_or_else(switched_off)?.guest;
         let shown = guest.shown();
         guest.cut_power();
@@ -110,7 +110,7 @@ impl Member {
     }
 
     /// Waits until a shell command succeeds in the machine.
-    pub fn wait_until(&mut self, condition: &str) -> Result<(), TestnetError> {
+    pub(crate) fn wait_until(&mut self, condition: &str) -> Result<(), TestnetError> {
         self.run(&format!("until {{ {condition}; }} >/dev/null 2>&1; do sleep 3; done")).map(drop)
     }
 
@@ -120,13 +120,13 @@ impl Member {
     }
 
     /// Waits until systemd asks for the volume's passphrase.
-    pub fn wait_for_prompt(&mut self) -> Result<(), TestnetError> {
+    pub(crate) fn wait_for_prompt(&mut self) -> Result<(), TestnetError> {
         self.wait_until("ls /run/systemd/ask-password/ask.*")
     }
 
     /// Checks that the machine accepts SSH without its disk, that nothing writes to the directory, and that the agent gives a
     /// reason.
-    pub fn expect_waiting(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
+    pub(crate) fn expect_waiting(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
         self.run(WAITING)?;
         let user = self.machine.log_in()?;
         promised!(user == "debian", "a login by SSH printed {user}");
@@ -143,7 +143,7 @@ impl Member {
     }
 
     /// Waits until the service runs on the encrypted disk, and checks that it reads what it wrote at its first start.
-    pub fn expect_service(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
+    pub(crate) fn expect_service(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
         if self.service == Service::PostgreSql {
             self.wait_for(&format!("{} is mounted", self.service.mount()))?;
             let row = self.run(READ_ROW)?;
@@ -159,7 +159,7 @@ impl Member {
     }
 
     /// Like [`Member::expect_service`], but only reads the console.
-    pub fn wait_for_file(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
+    pub(crate) fn wait_for_file(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
         self.wait_for(FILE_END)?;
         let read = self.wait_for(READS)?;
         self.expect_same(read, report)
@@ -173,7 +173,7 @@ impl Member {
     }
 
     /// Returns the data disk's entry in `keymesh-agent status`.
-    pub fn disk_status(&mut self) -> Result<Value, TestnetError> {
+    pub(crate) fn disk_status(&mut self) -> Result<Value, TestnetError> {
         // The command also fails if it has a status to show, such as that of a machine that is not enrolled.
         let said = self.run("keymesh-agent --json status 2>/dev/null || true")?;
         let status = serde_json::Deserializer::from_str(&said).into_iter::<Value>().next().and_then(Result::ok);

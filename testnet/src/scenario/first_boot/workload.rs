@@ -50,7 +50,7 @@ impl Service {
     }
 
     /// Returns the commands that prepare the image.
-    pub fn installation(self) -> &'static str {
+    pub(crate) fn installation(self) -> &'static str {
         match self {
             Self::Enabled => "mkdir /srv/data; systemctl disable postgresql; systemctl enable app",
             Self::Disabled => "mkdir /srv/data; systemctl disable postgresql",
@@ -59,7 +59,7 @@ impl Service {
     }
 
     /// Returns the command that sets `mount`, `volume`, and the `unit` that has the processes.
-    pub fn variables(self) -> String {
+    pub(crate) fn variables(self) -> String {
         let unit = if self == Self::PostgreSql { "postgresql@17-main" } else { "app" };
         format!("mount={} volume={} unit={unit}.service", self.mount(), self.mount()[1..].replace('/', "_"))
     }

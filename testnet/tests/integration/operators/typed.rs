@@ -113,7 +113,7 @@ fn mistakes_in_policies_are_reported_before_signing(fixture: &Fixture) {
 
     let old = fixture.file("old.cedar", b"// Z\xfcrich\npermit (principal, action, resource);\n");
     let refused = message(&fixture.admin(&["policy", "set", "payments", "--file", &old]));
-    assert!(refused.contains("old.cedar:1:") && refused.contains("0xfc"), "{refused}");
+    assert!(refused.contains("old.cedar:1:") && refused.contains("save it as UTF-8"), "{refused}");
 }
 
 fn files_are_read_in_every_encoding(fixture: &Fixture) {

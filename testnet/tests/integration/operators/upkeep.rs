@@ -21,7 +21,6 @@ fn nodes_report_what_needs_attention_and_their_advice_loses_nothing() {
     wait_for_final_rights(&mesh);
     a_certificate_that_ends_soon_is_reported_until_another_one_replaces_it(&mesh);
     a_warning_about_a_copied_machine_ends_when_an_admin_accepts_it(&mesh);
-    a_downgrade_names_the_tenants_that_the_old_version_cannot_serve(&mesh);
     an_emptied_audit_log_stops_releases_and_is_reported(&mesh);
     backups_of_running_nodes_restore_the_whole_mesh(&mesh);
 }
@@ -121,15 +120,6 @@ fn a_warning_about_a_copied_machine_ends_when_an_admin_accepts_it(mesh: &ReadyMe
     until("a warning about two machines", true);
     admin(mesh).json(["instance", "accept", &mesh.instance.subject, "--yes"]).expect("accepted");
     until("the end of the warning", false);
-}
-
-fn a_downgrade_names_the_tenants_that_the_old_version_cannot_serve(mesh: &ReadyMesh) {
-    mesh.net.stop(&[N3], TIMEOUT);
-    let config = mesh.net.nodes[N3].dir.join("node.toml").display().to_string();
-    let unpacked = mesh.net.cli().json(["node", "unpack", "--config", &config]).expect("unpacked");
-    assert_eq!(unpacked.list("/not_served_by_0.1.0").expect("a list"), ["tenant acme"]);
-    mesh.net.start(&[N3]).expect("started again");
-    until_health(&mesh.net, N3, "a healthy node", is_well);
 }
 
 fn an_emptied_audit_log_stops_releases_and_is_reported(mesh: &ReadyMesh) {

@@ -48,7 +48,7 @@ const OMITTED: &str =
 
 /// The instances that could open volumes now, and those that could before.
 #[derive(Debug, Serialize)]
-pub struct AccessEntries {
+pub(crate) struct AccessEntries {
     pub access: Vec<AccessEntry>,
     pub former_access: Vec<FormerAccess>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -57,7 +57,7 @@ pub struct AccessEntries {
 
 /// An instance that would get a key now.
 #[derive(Debug, Serialize)]
-pub struct AccessEntry {
+pub(crate) struct AccessEntry {
     pub key: KeyId,
     pub key_path: String,
     pub instance: String,
@@ -79,7 +79,7 @@ pub struct AccessEntry {
 
 /// An instance that received a key, or a part of it, but would not get it now.
 #[derive(Debug, Serialize)]
-pub struct FormerAccess {
+pub(crate) struct FormerAccess {
     pub key: KeyId,
     pub key_path: String,
     pub instance: String,

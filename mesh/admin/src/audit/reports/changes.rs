@@ -24,7 +24,7 @@ use crate::text::time::moment;
 /// The subject of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Area {
+pub(crate) enum Area {
     /// Admins, roles, and limits on keys.
     Right,
     /// Access of machines to keys.
@@ -93,13 +93,13 @@ pub struct Endorsement {
 
 /// The changes in a period.
 #[derive(Debug, Serialize)]
-pub struct ChangeEntries {
+pub(crate) struct ChangeEntries {
     pub changes: Vec<ChangeEntry>,
 }
 
 /// A change of rights, policies or custody.
 #[derive(Debug, Serialize)]
-pub struct ChangeEntry {
+pub(crate) struct ChangeEntry {
     pub statement: StatementId,
     /// For a step, the id of its change.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -184,7 +184,7 @@ fn closed_steps(document: &Document) -> BTreeMap<StatementId, StatementId> {
 }
 
 /// Returns the status of a change in a few words.
-pub fn state_words(status: &StatementStatus) -> String {
+pub(crate) fn state_words(status: &StatementStatus) -> String {
     match status {
         StatementStatus::Effective => "in effect".to_owned(),
         StatementStatus::Waits { have, required } => format!("waits: {have} of {required}"),

@@ -27,7 +27,7 @@ const LIMITS: &str = "each node signs that it erased its own ciphertexts; this d
 
 /// The destroyed keys.
 #[derive(Debug, Serialize)]
-pub struct DestroyedEntries {
+pub(crate) struct DestroyedEntries {
     pub destroyed_keys: Vec<DestroyedKey>,
     /// Nodes that held the tenant's data before. They may have copies of the ciphertexts.
     pub former_nodes: Vec<String>,
@@ -38,7 +38,7 @@ pub struct DestroyedEntries {
 
 /// A destroyed key.
 #[derive(Debug, Serialize)]
-pub struct DestroyedKey {
+pub(crate) struct DestroyedKey {
     pub key: KeyId,
     pub key_path: String,
     /// The statement that ordered the destruction.

@@ -16,7 +16,7 @@ use crate::text::time::moment;
 
 /// A former node whose log was not read, and the period in which it could release the tenant's keys.
 #[derive(Debug, Clone, Serialize)]
-pub struct MissingLog {
+pub(crate) struct MissingLog {
     node: NodeId,
     name: String,
     since: WallTime,
@@ -71,7 +71,7 @@ fn stays(document: &Document, tenant: &TenantState) -> BTreeMap<NodeId, Stay> {
 }
 
 /// Returns the nodes that could release keys in this period and whose log was not read.
-pub fn without_log(
+pub(crate) fn without_log(
     document: &Document,
     tenant: &TenantState,
     names: &Names,

@@ -47,7 +47,7 @@ pub fn find(tenant: &TenantState, text: &str) -> Result<String, AdminError> {
 
 /// The keys that instances requested and received.
 #[derive(Debug, Serialize)]
-pub struct InstanceEntries {
+pub(crate) struct InstanceEntries {
     pub instances: Vec<InstanceEntry>,
 }
 

@@ -20,7 +20,7 @@ use crate::text::words::state_word;
 
 /// The keys that have not been used.
 #[derive(Debug, Serialize)]
-pub struct KeyEntries {
+pub(crate) struct KeyEntries {
     pub unused_keys: Vec<UnusedKey>,
     /// Number of all keys.
     pub keys: usize,
@@ -33,7 +33,7 @@ pub struct KeyEntries {
 
 /// A key that has not been used.
 #[derive(Debug, Serialize)]
-pub struct UnusedKey {
+pub(crate) struct UnusedKey {
     pub key: KeyId,
     pub key_path: String,
     pub state: &'static str,

@@ -43,7 +43,7 @@ pub struct Request {
 impl Request {
     /// Returns true if a node sent the key, or a part of it. One part is enough for a machine that has the others from
     /// dishonest custodians, so use this to find out who could know a key.
-    pub fn is_allowed(&self) -> bool {
+    pub(crate) fn is_allowed(&self) -> bool {
         self.delivery != Delivery::Refused
     }
 }
@@ -157,7 +157,7 @@ impl RequestLog {
     }
 
     /// Returns true if a part that a node sent at this time may be missing.
-    pub fn lacks_log(&self, node: &NodeId, time: WallTime) -> bool {
+    pub(crate) fn lacks_log(&self, node: &NodeId, time: WallTime) -> bool {
         !self.logs.iter().any(|log| log.node == *node && log.whole_since.is_some_and(|since| since <= time))
     }
 
@@ -167,7 +167,7 @@ impl RequestLog {
     }
 
     /// Returns the nodes that did not return their logs.
-    pub fn silent(&self) -> &[String] {
+    pub(crate) fn silent(&self) -> &[String] {
         &self.silent
     }
 
@@ -176,7 +176,7 @@ impl RequestLog {
         self.logs.iter().map(|log| log.node)
     }
 
-    pub fn has_log_of(&self, node: &NodeId) -> bool {
+    pub(crate) fn has_log_of(&self, node: &NodeId) -> bool {
         self.nodes().any(|known| known == *node)
     }
 

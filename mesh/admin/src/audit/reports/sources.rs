@@ -63,7 +63,7 @@ impl Sources {
     }
 
     /// Returns true if every present node returned the document and its log.
-    pub fn has_all_nodes(&self) -> bool {
+    pub(crate) fn has_all_nodes(&self) -> bool {
         self.unread.is_empty() && self.ledger.silent().is_empty()
     }
 

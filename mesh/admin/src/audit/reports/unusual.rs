@@ -24,7 +24,7 @@ const USUAL_AFTER: Millis = Millis::seconds(7 * 24 * 3600);
 
 /// Releases of a key to an instance in an unusual zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Odd {
+pub(crate) struct Odd {
     /// The number of releases; 0 if the logs show only too few parts of the key.
     pub releases: u64,
     pub first: WallTime,
@@ -34,7 +34,7 @@ pub struct Odd {
 }
 
 /// Finds releases outside the usual zones, by key, zone and instance. Both lists have to be sorted by time.
-pub fn odd(earlier: &[Request], requests: &[Request]) -> BTreeMap<(KeyId, String, String), Odd> {
+pub(crate) fn odd(earlier: &[Request], requests: &[Request]) -> BTreeMap<(KeyId, String, String), Odd> {
     // The first release of each key in each zone, or zero if the zone was usual from the start.
     let mut zones: BTreeMap<KeyId, BTreeMap<&str, WallTime>> = BTreeMap::new();
     for request in earlier.iter().filter(|request| request.is_allowed()) {
@@ -63,14 +63,14 @@ pub fn odd(earlier: &[Request], requests: &[Request]) -> BTreeMap<(KeyId, String
 
 /// Unusual releases and refused requests.
 #[derive(Debug, Serialize)]
-pub struct UnusualEntries {
+pub(crate) struct UnusualEntries {
     pub unusual_releases: Vec<UnusualRelease>,
     pub refused: Vec<RefusedRequests>,
 }
 
 /// Releases of a key to an instance in an unusual zone.
 #[derive(Debug, Serialize)]
-pub struct UnusualRelease {
+pub(crate) struct UnusualRelease {
     pub key: KeyId,
     pub key_path: String,
     pub zone: String,
@@ -83,7 +83,7 @@ pub struct UnusualRelease {
 
 /// Requests of an instance that were refused for the same reason.
 #[derive(Debug, Serialize)]
-pub struct RefusedRequests {
+pub(crate) struct RefusedRequests {
     pub instance: String,
     pub reason: String,
     pub times: u64,

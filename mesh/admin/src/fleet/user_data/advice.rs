@@ -20,7 +20,7 @@ const PRICE_OF_ROOTS: &str = "Each machine restarts once or twice to encrypt its
 
 /// `docs/reference/fleet-machines.md` has the same list.
 const IMAGES: &str = "\
-Make the system's disk at least 1 GB larger than the image. These images need an agent that is newer than 0.4.0:
+Make the system's disk at least 1 GB larger than the image. Images:
   works in QEMU     Debian 13's packages, in the disk layouts of Debian, Ubuntu 22.04, and RHEL 9 on AWS
   expected to work  the images of Debian 12 and 13, Ubuntu 22.04 and 24.04, and RHEL 9 on AWS; none was tried in a cloud
   refused           Amazon Linux 2023, and RHEL 9 on Google Cloud and Azure; use another image, or only --disk
@@ -63,7 +63,7 @@ impl Template {
 }
 
 /// Returns what admins have to know if this user data encrypts roots.
-pub fn about_roots(text: &str) -> Vec<String> {
+pub(crate) fn about_roots(text: &str) -> Vec<String> {
     // The list does not apply to user data of 0.4.0, which lets the root grow.
     let images = match text.contains(super::GROWTH_WAITS) {
         true => IMAGES,

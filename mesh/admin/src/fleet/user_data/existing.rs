@@ -10,7 +10,7 @@ use crate::error::AdminError;
 pub(super) const JOIN_LINE: &str = "{\"keymesh_join\"";
 
 /// Returns true if this text is user data of the fleet.
-pub fn is_of(fleet: &NewFleet, text: &str) -> bool {
+pub(crate) fn is_of(fleet: &NewFleet, text: &str) -> bool {
     text.contains(&format!("/etc/keymesh/{}.join", fleet.name)) && text.lines().any(|line| is_join_file(fleet, line))
 }
 
@@ -21,17 +21,17 @@ fn is_join_file(fleet: &NewFleet, line: &str) -> bool {
 }
 
 /// Returns true if an edit has moved the line by which cloud-init recognises a boot hook.
-pub fn hides_boot_hook(text: &str) -> bool {
+pub(crate) fn hides_boot_hook(text: &str) -> bool {
     !text.trim_start().starts_with("#cloud-boothook") && !text.contains("text/cloud-boothook")
 }
 
 /// Returns true if this user data lets machines format random bytes.
-pub fn declares_new_disks(text: &str) -> bool {
+pub(crate) fn declares_new_disks(text: &str) -> bool {
     text.split_whitespace().any(|word| word == NEW_DISK)
 }
 
 /// Puts another join file into user data, and keeps the rest. A shell would not run it with the line ends of Windows.
-pub fn with_join_file(fleet: &NewFleet, text: &str, join_file: &str) -> Result<String, AdminError> {
+pub(crate) fn with_join_file(fleet: &NewFleet, text: &str, join_file: &str) -> Result<String, AdminError> {
     let lines = text.lines().map(|line| match is_join_file(fleet, line) {
         true => line.replace(line.trim_start(), join_file.trim_end()) + "\n",
         false => format!("{line}\n"),
@@ -40,7 +40,7 @@ pub fn with_join_file(fleet: &NewFleet, text: &str, join_file: &str) -> Result<S
 }
 
 /// Returns the options of earlier user data that the new one lacks.
-pub fn dropped_options(before: &str, after: &str) -> Vec<String> {
+pub(crate) fn dropped_options(before: &str, after: &str) -> Vec<String> {
     let (mut known, mut dropped) = (options(after), options(before));
     dropped.retain(|option| {
         let is_dropped = !known.contains(option);

@@ -19,12 +19,11 @@ const MACHINE: &str = r#"
     command() { [ $2 = apt-get ] || [ -e "$ROOT/$2" ]; }
     keymesh-agent() { [ -e "$ROOT/agent" ] && if [ $2 = --help ]; then cat "$ROOT/agent"; else echo "keymesh-agent $*"; fi; }
     apt-get() { echo "apt-get $*"; [ $1 != update ] && touch "$ROOT"/{cryptsetup,mkfs.ext4,curl}; }
-    dpkg() { echo "dpkg $*"; [ $1 != --install ] || { echo --mount > "$ROOT/agent"; [ ! -e "$ROOT/power-cut" ]; }; }
+    dpkg() { echo "dpkg $*"; [ $1 != --install ] || { echo --grow > "$ROOT/agent"; [ ! -e "$ROOT/power-cut" ]; }; }
     curl() { printf %s "${@: -1}" > agent.deb; }
     chattr() { echo "chattr $*"; }
     systemctl() { echo "systemctl $*"; }
     sync() { :; }
-    udevadm() { :; }
     test() { :; }
 "#;
 
@@ -107,7 +106,7 @@ fn the_service_checks_the_package_and_completes_an_interrupted_installation() {
 
     let join = |disk: &str| {
         format!(
-            "keymesh-agent join web.join --no-block --disk {disk} --service app.service --file-system ext4 --new-disk --zone=a b\n"
+            "keymesh-agent join web.join --no-block --grow --disk {disk} --service app.service --file-system ext4 --new-disk --zone=a b\n"
         )
     };
     assert_eq!(setup(root), (true, join("aws:sdf --mount /srv/data") + &join("aws:sdg --mount /srv/logs")));
@@ -161,8 +160,7 @@ fn services_and_disks_follow_the_encryption_of_the_root() {
         assert!(held.expect("a drop-in").contains("ConditionPathExists="));
         let script = fs::read_to_string(root.path().join("etc/keymesh/setup")).expect("a script");
         let boot = |status: u8| {
-            let agent =
-                format!("keymesh-agent() {{ echo \"$* --encrypt-root\"; [ $2 = --help ] || return {status}; }}\n");
+            let agent = format!("keymesh-agent() {{ echo \"$* --grow\"; [ $2 = --help ] || return {status}; }}\n");
             let (is_done, calls) = run(root.path(), &(agent + &script));
             assert_eq!(root.path().join("etc/growroot-disabled").exists(), !is_done, "the root must not grow earlier");
             (is_done, calls.contains(last), root.path().join("etc/keymesh/root-encrypted").exists())
@@ -174,7 +172,7 @@ fn services_and_disks_follow_the_encryption_of_the_root() {
 }
 
 #[test]
-fn only_an_agent_that_knows_an_option_gets_it() {
+fn an_agent_that_is_too_old_declares_no_disk() {
     let root = tempfile::tempdir().expect("a directory");
     let with = |copies_files, help: &str| {
         hook(root.path(), &Template { copies_files, ..template(&[("sdf", "/srv/data")]) });
@@ -182,8 +180,8 @@ fn only_an_agent_that_knows_an_option_gets_it() {
         let (is_done, calls) = setup(root.path());
         (is_done, ["--mount", "--grow", "--copy-files"].map(|option| calls.contains(option)))
     };
-    assert_eq!(with(false, "--mount"), (true, [true, false, false]));
-    assert_eq!(with(true, "--mount"), (false, [false; 3]), "a disk without the files could never get them");
+    assert_eq!(with(false, "--mount"), (false, [false; 3]));
+    assert_eq!(with(false, "--mount --grow --copy-files"), (true, [true, true, false]));
     assert_eq!(with(true, "--mount --grow --copy-files"), (true, [true; 3]));
 }
 
@@ -235,15 +233,13 @@ fn a_database_needs_its_directory_and_its_files() {
 #[test]
 fn nothing_waits_for_an_encryption_that_would_not_end_the_wait() {
     let root = tempfile::tempdir().expect("a directory");
-    let holds = |encrypts_root, help: &str| {
-        fs::write(root.path().join("agent"), help).expect("written");
+    let holds = |encrypts_root| {
         hook(root.path(), &Template { encrypts_root, ..template(&[("sdf", "/srv/data")]) });
         ["etc/growroot-disabled", "etc/systemd/system/app.service.d/keymesh.root.conf"]
             .map(|file| root.path().join(file).exists())
     };
-    assert_eq!(holds(true, "--encrypt-root"), [false, true]);
-    assert_eq!(holds(true, "--encrypt-root --grow"), [true, true]);
-    assert_eq!(holds(false, ""), [false, false]);
+    assert_eq!(holds(true), [true, true]);
+    assert_eq!(holds(false), [false, false]);
     fs::write(root.path().join("etc/growroot-disabled"), "").expect("the image's own file");
-    assert_eq!([holds(true, ""), holds(false, "")], [[true, true], [true, false]]);
+    assert_eq!([holds(true), holds(false)], [[true, true], [true, false]]);
 }

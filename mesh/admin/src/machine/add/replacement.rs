@@ -71,7 +71,7 @@ pub fn unfinished(instance: &str, seen: &[InstanceEntry]) -> AdminError {
 }
 
 /// Returns the hint for a replacement that failed before it sent anything.
-pub fn still_bound(agent: &PrincipalId) -> String {
+pub(crate) fn still_bound(agent: &PrincipalId) -> String {
     format!(
         "the old agent stays bound and keeps its access; to end that now: keymesh agent revoke {} --reason REASON",
         short(agent)
@@ -79,7 +79,7 @@ pub fn still_bound(agent: &PrincipalId) -> String {
 }
 
 /// Returns the agents that are bound to a machine and not revoked.
-pub fn enrolled_agents(holders: &[Holder]) -> BTreeSet<PrincipalId> {
+pub(crate) fn enrolled_agents(holders: &[Holder]) -> BTreeSet<PrincipalId> {
     holders.iter().filter(|holder| holder.revocation.is_none()).map(|holder| holder.agent).collect()
 }
 

@@ -123,7 +123,7 @@ impl Needs {
     }
 
     /// Lets the machine create its own keys in a keyring.
-    pub fn create_keys_in(
+    pub(crate) fn create_keys_in(
         &mut self,
         tenant: &PartialState,
         text: &str,
@@ -141,7 +141,7 @@ impl Needs {
     }
 
     /// Describes the changes that outlast this machine.
-    pub fn lasting_changes(&self) -> Vec<String> {
+    pub(crate) fn lasting_changes(&self) -> Vec<String> {
         self.lasting().map(|(_, words)| words).collect()
     }
 
@@ -158,13 +158,13 @@ impl Needs {
     }
 
     /// Returns the launchers whose keys for this instance the user means.
-    pub fn trusted_launchers(&self) -> Vec<&str> {
+    pub(crate) fn trusted_launchers(&self) -> Vec<&str> {
         let old = self.replacement.as_ref().map(|old| &old.facts).or(self.enrolled.as_ref().filter(|_| self.is_wanted));
         old.map(|facts| &*facts.launched_by).into_iter().chain([&*self.launcher]).collect()
     }
 
     /// Returns the owner of a new key, if the signer can name it.
-    pub fn first_owner(&self, tenant: &PartialState, signer: &PrincipalId) -> Option<Owner> {
+    pub(crate) fn first_owner(&self, tenant: &PartialState, signer: &PrincipalId) -> Option<Owner> {
         // Another launcher could have taken the name first, to get the key.
         let launcher = self.enrolled.as_ref().filter(|_| self.is_wanted).map_or(&self.launcher, |old| &old.launched_by);
         let may = tenant.is_admin(signer) || tenant.launcher(signer).is_some_and(|role| role.name == *launcher);
@@ -173,7 +173,7 @@ impl Needs {
     }
 
     /// Leaves only the machine's access to its keys for a further attempt.
-    pub fn note_sent(&mut self) {
+    pub(crate) fn note_sent(&mut self) {
         (self.role, self.join_tokens, self.is_reinstalled) = (false, false, false);
         self.replacement.iter_mut().for_each(|old| old.agents.clear());
     }

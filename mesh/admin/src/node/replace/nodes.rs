@@ -75,7 +75,7 @@ impl Nodes {
         Ok(card)
     }
 
-    pub fn leaves(&self, node: &NodeId) -> bool {
+    pub(crate) fn leaves(&self, node: &NodeId) -> bool {
         self.leaving.iter().any(|card| card.node == *node)
     }
 
@@ -91,7 +91,7 @@ impl Nodes {
     }
 
     /// Returns the command in a form that needs no invites, as long as operators have proposed the successors.
-    pub fn command_line(&self, mesh: &FetchedDocument, command: &Replacement) -> String {
+    pub(crate) fn command_line(&self, mesh: &FetchedDocument, command: &Replacement) -> String {
         let mut words = vec!["keymesh node replace".to_owned()];
         match &command.provider {
             Some(provider) => words.push(format!("--provider {}", shell_word(provider))),

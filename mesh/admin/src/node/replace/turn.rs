@@ -29,7 +29,7 @@ pub fn of(document: &Document, me: &PrincipalId, bodies: &[Body]) -> Option<Step
 }
 
 /// Returns the admins who can still sign a change that needs `required` of them, or `None` if `me` is one.
-pub fn of_signers(
+pub(crate) fn of_signers(
     admins: &BTreeMap<PrincipalId, Admin>,
     role: Role,
     me: &PrincipalId,
@@ -65,7 +65,7 @@ fn too_few(admins: &BTreeMap<PrincipalId, Admin>, role: Role, required: usize) -
 }
 
 /// Returns the waiting proposals of these changes that `me` would endorse.
-pub fn proposals_of_others(document: &Document, me: &PrincipalId, bodies: &[Body]) -> BTreeSet<StatementId> {
+pub(crate) fn proposals_of_others(document: &Document, me: &PrincipalId, bodies: &[Body]) -> BTreeSet<StatementId> {
     let equal = bodies.iter().filter_map(|body| equal_proposal::find(document, me, body));
     equal.filter(|equal| !equal.is_done && !equal.persons.contains(me)).map(|equal| equal.statement.id()).collect()
 }
@@ -81,7 +81,7 @@ fn admins_of(document: &Document) -> Option<(&BTreeMap<PrincipalId, Admin>, Role
 }
 
 /// Returns the state of a change that needs no more signatures.
-pub fn confirming() -> StepState {
+pub(crate) fn confirming() -> StepState {
     StepState::Nodes { why: "the nodes have not confirmed it yet; see `keymesh status`".to_owned() }
 }
 

@@ -41,7 +41,7 @@ impl Waiting {
         Self { for_nodes, for_others, last_change: now, now, seen, leads: true, has_company: false, deferred }
     }
 
-    pub fn is_patient(&self) -> bool {
+    pub(crate) fn is_patient(&self) -> bool {
         self.for_others.is_some()
     }
 
@@ -56,7 +56,7 @@ impl Waiting {
     }
 
     /// Returns true if the run stays for the signatures that a step lacks.
-    pub fn expects_others(&self, steps: &[Step]) -> bool {
+    pub(crate) fn expects_others(&self, steps: &[Step]) -> bool {
         self.is_patient() && steps.iter().any(|step| matches!(step.state, StepState::Signatures { .. }))
     }
 
@@ -72,7 +72,7 @@ impl Waiting {
 
     /// Records the end of a round, and returns the steps to show. Each state of a step restarts the limits only once, so
     /// that the run ends.
-    pub fn news<'s>(&mut self, steps: &'s [Step], now: Instant) -> Vec<&'s Step> {
+    pub(crate) fn news<'s>(&mut self, steps: &'s [Step], now: Instant) -> Vec<&'s Step> {
         if !self.is_patient() {
             return Vec::new();
         }
@@ -100,12 +100,12 @@ impl Waiting {
     }
 
     /// Returns true if an earlier round found this step done.
-    pub fn was_done(&self, document: &str, what: &str) -> bool {
+    pub(crate) fn was_done(&self, document: &str, what: &str) -> bool {
         self.seen.iter().any(|step| step.state == StepState::Done && step.document == document && step.what == what)
     }
 
     /// Returns true while the run with this rank leaves a change to the others. Otherwise, all would propose it at once.
-    pub fn lets_others_begin(&mut self, bodies: &[(DocumentId, Body)], rank: u32) -> bool {
+    pub(crate) fn lets_others_begin(&mut self, bodies: &[(DocumentId, Body)], rank: u32) -> bool {
         if self.leads || !self.has_company || !self.is_patient() {
             return false;
         }

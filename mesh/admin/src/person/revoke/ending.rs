@@ -27,7 +27,7 @@ pub struct Ending {
 }
 
 /// Returns the admins of a tenant or the operators of the mesh.
-pub fn admins_of(document: &Document) -> BTreeMap<PrincipalId, Admin> {
+pub(crate) fn admins_of(document: &Document) -> BTreeMap<PrincipalId, Admin> {
     match (document.mesh(), document.tenant()) {
         (Some(mesh), _) => mesh.admins.clone(),
         (_, Some(tenant)) => tenant.admins.clone(),
@@ -36,7 +36,7 @@ pub fn admins_of(document: &Document) -> BTreeMap<PrincipalId, Admin> {
 }
 
 /// Returns true if a person could still sign something with effect, apart from removals of admins.
-pub fn can_act(document: &Document, who: &PrincipalId) -> bool {
+pub(crate) fn can_act(document: &Document, who: &PrincipalId) -> bool {
     let is_admin = admins_of(document).get(who).is_some_and(|admin| !admin.suspended);
     is_admin || document.tenant().is_some_and(|tenant| !roles_of(tenant, who).is_empty())
 }
@@ -47,7 +47,7 @@ fn roles_of(tenant: &TenantState, who: &PrincipalId) -> BTreeSet<(Role, Scope)> 
 }
 
 /// Returns true if a person has a role, or a listed proposal has one for the person.
-pub fn may_get_role(document: &Document, who: &PrincipalId) -> bool {
+pub(crate) fn may_get_role(document: &Document, who: &PrincipalId) -> bool {
     document.tenant().is_some_and(|tenant| !roles_of(tenant, who).is_empty())
         || Proposal::all_decisions(document).any(|(_, decision)| gives_role(decision, who))
 }

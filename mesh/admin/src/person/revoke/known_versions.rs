@@ -137,7 +137,7 @@ fn with_machines(
 }
 
 /// Returns true if gateways got some of these versions, and no other machine got any.
-pub fn are_only_at_gateways(versions: &[KnownVersion]) -> bool {
+pub(crate) fn are_only_at_gateways(versions: &[KnownVersion]) -> bool {
     versions.iter().any(|known| !known.gateways.is_empty())
         && versions.iter().all(|known| known.gateways.len() == known.machines.len() + known.earlier_machines.len())
 }

@@ -217,7 +217,7 @@ pub fn surroundings(nodes: &[NodeReport], names: BTreeMap<NodeId, String>, now: 
 }
 
 /// Returns a node, and the nodes that it reaches.
-pub fn reached_by(status: &Status) -> BTreeSet<NodeId> {
+pub(crate) fn reached_by(status: &Status) -> BTreeSet<NodeId> {
     status.peers.iter().filter(|peer| !is_lost(peer)).map(|peer| peer.node).chain([status.node]).collect()
 }
 
@@ -245,7 +245,7 @@ fn has_condition(status: &Status, code: &str) -> bool {
 }
 
 /// Compares the nodes' reports. The caller adds what follows from documents.
-pub fn survey(nodes: &[NodeReport], documents: &[DocumentReport], up: &BTreeSet<NodeId>) -> Survey {
+pub(crate) fn survey(nodes: &[NodeReport], documents: &[DocumentReport], up: &BTreeSet<NodeId>) -> Survey {
     let mut survey = Survey::default();
     let mut versions: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for NodeReport { name, answer, .. } in nodes {
@@ -274,7 +274,7 @@ pub fn survey(nodes: &[NodeReport], documents: &[DocumentReport], up: &BTreeSet<
 }
 
 /// Returns the tenants about which nothing is known: the user may not read them, and none of their nodes answers.
-pub fn unknown_tenants<'p>(
+pub(crate) fn unknown_tenants<'p>(
     nodes: &[NodeReport],
     places: &'p Places,
     read: &BTreeSet<TenantId>,

@@ -63,7 +63,7 @@ impl Links {
         }
     }
 
-    pub fn slowest(&self) -> String {
+    pub(crate) fn slowest(&self) -> String {
         cell(self.round_trips.last().map(|us| milliseconds(*us)))
     }
 }
@@ -118,7 +118,7 @@ fn matrix(nodes: &[NodeReport]) -> Table {
 }
 
 /// Describes missing connections in one line for each unreachable node.
-pub fn describe_missing_connections(missing: &[(String, String)]) -> Vec<String> {
+pub(crate) fn describe_missing_connections(missing: &[(String, String)]) -> Vec<String> {
     let mut lost: BTreeMap<NaturalKey, Vec<String>> = BTreeMap::new();
     for (from, to) in missing {
         lost.entry(natural_key(to.as_str())).or_default().push(from.clone());

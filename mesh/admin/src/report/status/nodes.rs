@@ -24,7 +24,7 @@ fn inside_state(connected_to: &[String]) -> String {
 }
 
 /// Summarises each node and its connections in one line.
-pub fn summary_table(nodes: &[NodeReport], view: &View) -> Table {
+pub(crate) fn summary_table(nodes: &[NodeReport], view: &View) -> Table {
     let all: Vec<&NodeReport> = nodes.iter().collect();
     let mut table = Table::new(["NODE", "ZONE", "STATE", "UPTIME", "CLOCK", "REACHES", "SLOWEST"]);
     for node in nodes {
@@ -50,7 +50,7 @@ pub fn summary_table(nodes: &[NodeReport], view: &View) -> Table {
 }
 
 /// Formats one line for each node. On a narrow terminal, versions and audit logs are left out.
-pub fn nodes_table(nodes: &[&NodeReport], view: &View) -> String {
+pub(crate) fn nodes_table(nodes: &[&NodeReport], view: &View) -> String {
     let mut whole = Table::new(["NODE", "ZONE", "DOOR", "STATE", "CLOCK", "UPTIME", "VERSION", "AUDIT"]);
     let mut brief = Table::new(["NODE", "ZONE", "DOOR", "STATE", "CLOCK", "UPTIME"]);
     for node in nodes {
@@ -97,7 +97,7 @@ pub fn zones(nodes: &[NodeReport]) -> Vec<(String, Vec<&NodeReport>)> {
 }
 
 /// Summarises the nodes of each zone in one line.
-pub fn zones_table(nodes: &[NodeReport]) -> Table {
+pub(crate) fn zones_table(nodes: &[NodeReport]) -> Table {
     let mut table = Table::new(["ZONE", "NODES", "ANSWERED", "VERSION", "CLOCKS"]);
     for (zone, nodes) in zones(nodes) {
         let mut versions: BTreeSet<&str> = BTreeSet::new();

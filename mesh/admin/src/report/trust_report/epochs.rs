@@ -123,7 +123,7 @@ fn attested(document: &Document, root: &Root, place: usize) -> Option<WallTime> 
 
 /// Returns the providers that can open a root alone if older shares count. A capsule needs shares from one epoch of
 /// each committee, but the committees' epochs may differ.
-pub fn open_alone_with_older(layout: &[Committee], epochs: &[Epoch]) -> Vec<String> {
+pub(crate) fn open_alone_with_older(layout: &[Committee], epochs: &[Epoch]) -> Vec<String> {
     let sharings = || {
         layout.iter().zip(epochs).map(|(current, epoch)| {
             std::iter::once(current).chain(epoch.older.iter().map(|older| &older.committee)).collect::<Vec<_>>()
@@ -139,7 +139,7 @@ pub fn open_alone_with_older(layout: &[Committee], epochs: &[Epoch]) -> Vec<Stri
 }
 
 /// Describes the age of the shares. `alone` are the providers that can open the root alone if older shares count.
-pub fn epoch_text(epochs: &[EpochAge], alone: &[String], view: &View) -> String {
+pub(crate) fn epoch_text(epochs: &[EpochAge], alone: &[String], view: &View) -> String {
     let mut lines = Vec::new();
     for (place, epoch) in epochs.iter().enumerate() {
         let of = of_committee(place, epochs.len());
@@ -169,7 +169,7 @@ pub fn epoch_text(epochs: &[EpochAge], alone: &[String], view: &View) -> String 
 }
 
 /// Returns the warnings in [`epoch_text`].
-pub fn epoch_warnings(epochs: &[EpochAge], alone: &[String]) -> Vec<String> {
+pub(crate) fn epoch_warnings(epochs: &[EpochAge], alone: &[String]) -> Vec<String> {
     let frozen =
         epochs.iter().enumerate().filter_map(|(place, epoch)| frozen_words(epoch, &of_committee(place, epochs.len())));
     frozen.chain(older_words(epochs, alone)).collect()

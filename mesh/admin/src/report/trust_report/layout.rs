@@ -14,7 +14,7 @@ use crate::text::table::Table;
 use crate::text::view::View;
 
 /// Describes who can open a root with this layout, and which losses stop what.
-pub fn layout_text(committees: &[Committee], view: &View) -> String {
+pub(crate) fn layout_text(committees: &[Committee], view: &View) -> String {
     let mut lines = vec![opening_words(committees)];
     let several = committees.len() > 1;
     for (place, committee) in committees.iter().enumerate() {
@@ -71,7 +71,7 @@ pub fn layout_text(committees: &[Committee], view: &View) -> String {
 }
 
 /// Returns the warnings in [`layout_text`].
-pub fn layout_warnings(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn layout_warnings(committees: &[Committee]) -> Vec<String> {
     [shared_words(committees), displaced_words(committees), fenced_words(committees), alone_words(committees)]
         .into_iter()
         .flatten()
@@ -197,7 +197,7 @@ fn provider_words(committees: &[Committee]) -> Vec<String> {
 }
 
 /// Describes the sets of several providers that open a root.
-pub fn providers_together(sets: &[Vec<String>]) -> Option<String> {
+pub(crate) fn providers_together(sets: &[Vec<String>]) -> Option<String> {
     let together: Vec<String> = sets.iter().filter(|set| set.len() > 1).map(|set| set.join(" + ")).collect();
     (!together.is_empty()).then(|| format!("Providers who could open it only together: {}", together.join(", ")))
 }
@@ -224,7 +224,7 @@ fn all_providers(committees: &[Committee]) -> BTreeSet<String> {
 }
 
 /// Returns the providers that cannot open the root alone.
-pub fn never_alone(committees: &[Committee]) -> Vec<String> {
+pub(crate) fn never_alone(committees: &[Committee]) -> Vec<String> {
     let alone = providers_that_open_alone(committees);
     let members = committees.iter().flat_map(|committee| &committee.members).filter(|member| !member.own);
     let providers: BTreeSet<&String> = members.map(|member| &member.provider).collect();

@@ -36,7 +36,8 @@ use layout::providers_together;
 use own_hardware::OwnNode;
 use people::People;
 use root::RootTrust;
-pub use root::{committees, layout_of};
+pub use root::committees;
+pub(crate) use root::layout_of;
 
 const LIMITS: &str = "\
 This report cannot know whether custodians share an administrator, a building or another supplier than their provider.

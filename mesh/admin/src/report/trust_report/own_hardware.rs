@@ -24,7 +24,7 @@ pub struct OwnNode {
 }
 
 /// Returns the nodes on the tenant's own hardware.
-pub fn own_nodes(document: &Document, tenant: &TenantState, names: &Names) -> Vec<OwnNode> {
+pub(crate) fn own_nodes(document: &Document, tenant: &TenantState, names: &Names) -> Vec<OwnNode> {
     let own: Vec<NodeId> = tenant.nodes.values().filter(|placed| placed.own).map(|placed| placed.node).collect();
     if own.is_empty() {
         return Vec::new();

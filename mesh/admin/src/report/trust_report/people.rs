@@ -93,7 +93,7 @@ impl People {
 
 impl People {
     /// Names the admins and single keys that can give keys to a machine.
-    pub fn deciders(&self) -> String {
+    pub(crate) fn deciders(&self) -> String {
         let is_named =
             |key: &&SingleKey| key.gives_keys() && (key.principal.is_some() || self.change_policy.required > 1);
         let mut alone: Vec<String> = self.single_keys.iter().filter(is_named).map(SingleKey::who).collect();

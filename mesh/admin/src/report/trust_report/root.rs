@@ -180,7 +180,7 @@ impl RootTrust {
 }
 
 /// Returns a root's committees with the tenant's records of their members.
-pub fn layout_of(root: &Root, tenant: &PartialState, names: &Names) -> Vec<Committee> {
+pub(crate) fn layout_of(root: &Root, tenant: &PartialState, names: &Names) -> Vec<Committee> {
     let committee = |spec| Committee::in_tenant(spec, tenant, names);
     root.committees.iter().map(|held| committee(&held.spec)).collect()
 }

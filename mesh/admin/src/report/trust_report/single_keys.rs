@@ -18,7 +18,7 @@ use crate::text::names::{Names, scope_path};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
-pub enum Power {
+pub(crate) enum Power {
     ChangePolicies,
     AddClients,
     Rename,
@@ -35,7 +35,7 @@ pub enum Power {
 
 impl Power {
     /// Returns true if it is enough to give existing keys to a machine or client for which the admins did not intend them.
-    pub fn gives_keys(self) -> bool {
+    pub(crate) fn gives_keys(self) -> bool {
         matches!(self, Self::ChangePolicies | Self::AddClients | Self::Rename | Self::ReplaceAgents)
     }
 
@@ -75,7 +75,7 @@ impl Power {
 /// The powers of one key in one place.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
-pub struct SingleKey {
+pub(crate) struct SingleKey {
     /// The key; absent for what each admin can do.
     pub principal: Option<PrincipalId>,
     pub name: String,
@@ -111,7 +111,7 @@ impl SingleKey {
         [entry(None, Scope::Tenant, of_admins(tenant))].into_iter().chain(holders).collect()
     }
 
-    pub fn gives_keys(&self) -> bool {
+    pub(crate) fn gives_keys(&self) -> bool {
         self.powers.iter().any(|power| power.gives_keys())
     }
 
@@ -150,7 +150,7 @@ fn of_admins(tenant: &TenantState) -> BTreeSet<Power> {
 }
 
 /// Says which acts of a single key the admins cannot undo.
-pub fn irreversible(tenant: &TenantState) -> String {
+pub(crate) fn irreversible(tenant: &TenantState) -> String {
     let mut acts = vec!["what it has read or was given".to_owned()];
     if !tenant.has(Rule::DEACTIVATIONS_CAN_BE_UNDONE) {
         acts.push("deactivations, until `keymesh tenant upgrade`".to_owned());

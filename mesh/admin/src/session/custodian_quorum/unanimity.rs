@@ -21,7 +21,7 @@ impl CustodianQuorum {
     ///
     /// # Errors
     /// If they do not show the overview of the members.
-    pub fn include(&mut self, env: &Env, doors: &[Door]) -> Result<(), AdminError> {
+    pub(crate) fn include(&mut self, env: &Env, doors: &[Door]) -> Result<(), AdminError> {
         let (mesh, signer, tenant) = (env.mesh()?, env.signer()?, self.document.into());
         let is_asked = |door: &&Door| {
             self.doors().any(|member| member.address == door.address)
@@ -56,7 +56,7 @@ impl CustodianQuorum {
     }
 
     /// Returns the parents that any member names for the user's next statement.
-    pub fn all_parents(&mut self) -> Result<BTreeSet<StatementId>, AdminError> {
+    pub(crate) fn all_parents(&mut self) -> Result<BTreeSet<StatementId>, AdminError> {
         let answers: Vec<Parents> = self.ask("/parents")?;
         Ok(answers.into_iter().flat_map(|answer| answer.parents).collect())
     }
@@ -65,7 +65,7 @@ impl CustodianQuorum {
     ///
     /// # Errors
     /// [`ErrorKind::Disagree`]; [`ErrorKind::StoppedAnswering`] if a node fails or does not know the request.
-    pub fn unanimous<T: PartialEq + Send>(
+    pub(crate) fn unanimous<T: PartialEq + Send>(
         &mut self,
         ask: impl Fn(&mut Session, &str) -> Result<T, ClientError> + Sync,
     ) -> Result<T, AdminError> {

@@ -43,7 +43,7 @@ pub enum Step {
 }
 
 /// Returns true if a statement ends denials.
-pub fn is_lift(body: &Body) -> bool {
+pub(crate) fn is_lift(body: &Body) -> bool {
     matches!(body, Body::Lift(_) | Body::Resume(_) | Body::LiftSuspension(_))
 }
 
@@ -53,7 +53,7 @@ fn ended_by<'d>(document: &'d Document, lift: &'d CheckedStatement) -> impl Iter
 }
 
 /// Returns true if a decision can have a [`background`].
-pub fn has_background(body: &Body) -> bool {
+pub(crate) fn has_background(body: &Body) -> bool {
     is_lift(body) || matches!(body, Body::RemoveAdmin(_))
 }
 
@@ -93,7 +93,7 @@ pub(super) fn is_inherited(removal: &CheckedStatement, denial: &CheckedStatement
 
 impl Journal {
     /// Returns the twins of lifts that wait for this person. They come first, because they can save signing the denials again.
-    pub fn awaited_endorsements(&self, document: &Document) -> Vec<Step> {
+    pub(crate) fn awaited_endorsements(&self, document: &Document) -> Vec<Step> {
         let lifts = self.in_document(document.id()).filter(|decision| is_lift(&decision.body));
         lifts.flat_map(|lift| self.lift_again(document, lift)).filter(|step| matches!(step, Step::Endorse(_))).collect()
     }
@@ -200,7 +200,7 @@ impl Journal {
     }
 
     /// Returns true if a decision added an admin whom the document lacks, and no removal or suspension of it is known.
-    pub fn lacks_admin(&self, document: &Document, decision: &Decision) -> bool {
+    pub(crate) fn lacks_admin(&self, document: &Document, decision: &Decision) -> bool {
         let Body::AddAdmin(person) = &decision.body else { return false };
         let dismisses = |later: &CheckedStatement| match later.body() {
             Some(Body::RemoveAdmin(who) | Body::SuspendAdmin(who)) => {

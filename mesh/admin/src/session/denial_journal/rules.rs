@@ -47,7 +47,7 @@ pub fn path(context: &Path) -> PathBuf {
 }
 
 /// Returns true if the file records proposals with this content.
-pub fn is_rule(body: &Body) -> bool {
+pub(crate) fn is_rule(body: &Body) -> bool {
     object(body).is_some()
 }
 

@@ -57,7 +57,7 @@ pub fn edit<T>(
 }
 
 /// Like [`edit`], also for a user whose roles show only a part of the tenant. Such a user gets no excerpts.
-pub fn edit_visible<T>(
+pub(crate) fn edit_visible<T>(
     env: &Env,
     otherwise: NodeSelection,
     run: impl Fn(PartialTenant) -> Result<T, AdminError>,
@@ -103,7 +103,7 @@ fn attempt_on<T>(
 }
 
 /// Returns the error with which a command leaves the excerpts for the whole document.
-pub fn insufficient() -> AdminError {
+pub(crate) fn insufficient() -> AdminError {
     AdminError::new(ErrorKind::Disagree, "the excerpts of the tenant are not enough; read its whole document")
 }
 
@@ -188,7 +188,7 @@ impl Undecided {
     }
 
     /// Adds the names of persons who have lost all rights in the tenant.
-    pub fn with_former(&self, names: Names) -> Names {
+    pub(crate) fn with_former(&self, names: Names) -> Names {
         self.people.iter().fold(names, |names, (id, name)| names.with(*id, name.clone()))
     }
 }
@@ -217,7 +217,11 @@ impl PartialTenant {
     }
 
     /// Returns true if the tenant has all these statements of `who`, except those from before a resubmission.
-    pub fn has_all(&mut self, who: &PrincipalId, statements: &[(StatementId, WallTime)]) -> Result<bool, AdminError> {
+    pub(crate) fn has_all(
+        &mut self,
+        who: &PrincipalId,
+        statements: &[(StatementId, WallTime)],
+    ) -> Result<bool, AdminError> {
         for statements in statements.chunks(MAX_STATEMENTS) {
             let asked = PresenceQuery { statements: statements.to_vec() };
             let presence = self.excerpt(
@@ -307,7 +311,7 @@ impl PartialTenant {
     }
 
     /// Like [`PartialTenant::machine`]. For a user who gets no excerpts, every machine is unknown.
-    pub fn visible_machine(&mut self, instance: &str) -> Result<MachineExcerpt, AdminError> {
+    pub(crate) fn visible_machine(&mut self, instance: &str) -> Result<MachineExcerpt, AdminError> {
         if self.is_reader { self.machine(instance) } else { Ok(MachineExcerpt::unknown(instance)) }
     }
 

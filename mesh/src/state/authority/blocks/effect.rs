@@ -136,7 +136,7 @@ impl Authority<'_> {
 
     /// Returns true if a restriction acts, but got its last endorsement only after the block that has the proposal. Until the next
     /// block, a removed admin still counts for majorities.
-    pub fn has_late_restriction(&self) -> bool {
+    pub(crate) fn has_late_restriction(&self) -> bool {
         // Apply the same rule as a block. Otherwise, voters would create blocks without any effect.
         let is_due = |index: &Index| self.is_effective(*index) && self.support_at(*index, Viewpoint::End).suffices();
         self.blocks.waiting.iter().any(is_due)

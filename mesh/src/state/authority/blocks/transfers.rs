@@ -131,7 +131,7 @@ impl<'g> Authority<'g> {
 
 /// Returns true if these nodes can give a key away. `committees` are those of all live roots, so that a weak root decides nothing
 /// about the keys of a stronger one.
-pub fn is_transfer_quorum(committees: &[&CommitteeSpec], nodes: &BTreeSet<NodeId>) -> bool {
+pub(crate) fn is_transfer_quorum(committees: &[&CommitteeSpec], nodes: &BTreeSet<NodeId>) -> bool {
     let has_quorum = |spec: &&CommitteeSpec| {
         let needed = if mutant::is(Mutant::OneVoteTransfers) { 1 } else { spec.quorum().to_agree() };
         spec.members.iter().filter(|member| nodes.contains(member)).count() >= needed

@@ -58,7 +58,7 @@ pub fn line(record: &RecordReport, format: Format) -> String {
 
 /// Writes lines to standard output.
 #[derive(Debug)]
-pub struct Lines(BufWriter<io::Stdout>);
+pub(crate) struct Lines(BufWriter<io::Stdout>);
 
 impl Lines {
     pub fn new() -> Self {

@@ -9,7 +9,7 @@ use crate::input::period::PeriodArgs;
 
 /// Flags that filter records. A record has to match all of them.
 #[derive(Debug, Clone, Default, Args)]
-pub struct FilterArgs {
+pub(crate) struct FilterArgs {
     /// Show only records about this instance: its full id, or after enrolment also its id in the cloud's console
     #[arg(long, visible_alias = "machine", value_name = "ID")]
     instance: Option<String>,

@@ -35,7 +35,7 @@ Examples:
   keymesh audit --since 2026-05-01 --until 2026-06-01 --format ocsf > may.jsonl
   keymesh audit verify --dir /var/lib/keymesh/node"
 )]
-pub struct Audit {
+pub(crate) struct Audit {
     #[command(subcommand)]
     offline: Option<Offline>,
     #[command(flatten)]
@@ -50,7 +50,7 @@ pub struct Audit {
 
 /// The output format of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum Format {
+pub(crate) enum Format {
     /// Table, for reading
     #[default]
     Table,

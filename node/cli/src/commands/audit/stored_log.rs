@@ -10,7 +10,7 @@ use serde::Serialize;
 
 /// The result of `keymesh audit verify`.
 #[derive(Debug, Serialize)]
-pub struct StoredLog {
+pub(crate) struct StoredLog {
     /// The directory of the log.
     pub log: String,
     pub node: NodeId,
@@ -43,7 +43,7 @@ pub struct StoredLog {
 /// The reason why a log is not verified.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-pub enum LogDamage {
+pub(crate) enum LogDamage {
     /// A record was altered, removed or reordered.
     Altered { file: String, sequence: u64, offset: u64, what: String },
     /// Records are missing at the end.
@@ -71,7 +71,7 @@ impl LogDamage {
 
 /// The copies of other nodes' records.
 #[derive(Debug, Serialize)]
-pub struct StoredCopies {
+pub(crate) struct StoredCopies {
     /// The directory of the copies.
     pub log: String,
     /// Number of different records.
@@ -97,7 +97,7 @@ pub struct StoredCopies {
 
 /// A node whose copied records contradict each other.
 #[derive(Debug, Serialize)]
-pub struct Contradiction {
+pub(crate) struct Contradiction {
     pub node: NodeId,
     /// The number of the first such record.
     pub sequence: u64,
@@ -105,7 +105,7 @@ pub struct Contradiction {
 
 /// The result of `keymesh audit archive`.
 #[derive(Debug, Serialize)]
-pub struct ArchivedFiles {
+pub(crate) struct ArchivedFiles {
     /// The directory of the log.
     pub log: String,
     pub archive: String,

@@ -12,7 +12,7 @@ use crate::output::Output;
 
 /// The restored nodes.
 #[derive(Debug, Args)]
-pub struct Activate {
+pub(crate) struct Activate {
     /// Invites of all restored nodes, as written by `keymesh backup restore`
     #[arg(required = true, value_name = "INVITE")]
     invites: Vec<PathBuf>,

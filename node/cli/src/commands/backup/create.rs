@@ -13,7 +13,7 @@ use crate::output::Output;
 
 /// A backup to create.
 #[derive(Debug, Args)]
-pub struct Create {
+pub(crate) struct Create {
     /// Write the backup to this new file, or to a file in this directory whose name contains the time
     #[arg(value_name = "FILE|DIR")]
     file: PathBuf,

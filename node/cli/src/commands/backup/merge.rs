@@ -12,7 +12,7 @@ use crate::output::Output;
 
 /// Sources to merge.
 #[derive(Debug, Args)]
-pub struct Merge {
+pub(crate) struct Merge {
     /// Read these buckets and directories with continuous backups, backup files, and directories of nodes
     #[arg(required = true, value_name = "SOURCE")]
     sources: Vec<PathBuf>,

@@ -29,7 +29,7 @@ const CONTENT: &[u8] = b"keymesh has tried this destination. You can delete this
 
 /// Destinations to try.
 #[derive(Debug, Args)]
-pub struct Probe {
+pub(crate) struct Probe {
     /// Try this bucket or directory [default: the destinations of the node on this machine]
     #[arg(value_name = "DESTINATION")]
     destination: Option<String>,
@@ -43,7 +43,7 @@ pub struct Probe {
 
 /// The way to look for the object.
 #[derive(Clone, Copy)]
-pub enum Search<'s> {
+pub(crate) enum Search<'s> {
     None,
     /// With the credentials that wrote it.
     IfPermitted,
@@ -51,12 +51,12 @@ pub enum Search<'s> {
 }
 
 #[derive(Debug, Serialize)]
-pub struct ProbeReport {
+pub(crate) struct ProbeReport {
     pub destinations: Vec<ProbedDestination>,
 }
 
 #[derive(Debug, Default, Serialize)]
-pub struct ProbedDestination {
+pub(crate) struct ProbedDestination {
     destination: String,
     written: bool,
     /// True if the object was listed and read back.
@@ -87,7 +87,7 @@ pub fn run(command: &Probe) -> Result<Output, AdminError> {
 }
 
 /// Tries the destinations of a node.
-pub fn of_node(section: &Backup, search: Search<'_>) -> Result<ProbeReport, AdminError> {
+pub(crate) fn of_node(section: &Backup, search: Search<'_>) -> Result<ProbeReport, AdminError> {
     let (runtime, own) = (runtime()?, Path::new(".").join(&section.folder).canonicalize().ok());
     let try_one = |location: &Location| {
         let (mut probed, place) = (runtime.block_on(probe(location, &section.folder, search)), location.place());

@@ -13,7 +13,7 @@ use crate::output::Output;
 
 /// A continuous backup to prune.
 #[derive(Debug, Args)]
-pub struct Prune {
+pub(crate) struct Prune {
     /// Prune this bucket or directory
     #[arg(value_name = "DESTINATION")]
     destination: PathBuf,

@@ -12,7 +12,7 @@ use crate::output::Output;
 
 /// The backup that new key slots wait for.
 #[derive(Debug, Args)]
-pub struct Require {
+pub(crate) struct Require {
     /// Card of a recipient that the nodes name in the section `backup` of node.toml
     #[arg(required_unless_present = "off", value_name = "CARD")]
     card: Option<PathBuf>,

@@ -23,7 +23,7 @@ use crate::output::Output;
 
 /// A backup to restore, and the new node.
 #[derive(Debug, Args)]
-pub struct Restore {
+pub(crate) struct Restore {
     /// Restore this backup
     #[arg(value_name = "FILE")]
     file: PathBuf,

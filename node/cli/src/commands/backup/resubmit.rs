@@ -10,7 +10,7 @@ use crate::output::Output;
 
 /// Denials to sign again.
 #[derive(Debug, Args)]
-pub struct Resubmit {
+pub(crate) struct Resubmit {
     /// Also propose to release keys without the newer denials of this admin, who cannot run the command; repeatable
     #[arg(long, value_name = "NAME|ID")]
     waive: Vec<String>,

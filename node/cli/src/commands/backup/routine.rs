@@ -21,7 +21,7 @@ use crate::output::Output;
 
 /// A backup to write and check.
 #[derive(Debug, Args)]
-pub struct Routine {
+pub(crate) struct Routine {
     /// Write the backup to this new file, or to a file in this directory whose name contains the time [default: .]
     #[arg(long, value_name = "FILE|DIR")]
     out: Option<PathBuf>,
@@ -34,7 +34,7 @@ pub struct Routine {
 }
 
 impl Routine {
-    pub fn has_flags(&self) -> bool {
+    pub(crate) fn has_flags(&self) -> bool {
         self.out.is_some() || !self.to.is_empty() || self.holder.is_some()
     }
 }

@@ -18,7 +18,7 @@ use crate::input::holder::read_secret;
 
 /// The keys that open the sources, and the decisions about their content.
 #[derive(Debug, Args)]
-pub struct Reading {
+pub(crate) struct Reading {
     /// Open it with the holder's key in this file, or - for standard input; repeatable [default: ask for the written key]
     #[arg(long, value_name = "FILE")]
     holder: Vec<PathBuf>,
@@ -31,11 +31,11 @@ pub struct Reading {
 }
 
 impl Reading {
-    pub fn choices(&self) -> Choices {
+    pub(crate) fn choices(&self) -> Choices {
         Choices { follow: self.follow.clone(), without: self.without.clone(), ..Choices::default() }
     }
 
-    pub fn secrets(&self) -> Result<Vec<HolderSecret>, AdminError> {
+    pub(crate) fn secrets(&self) -> Result<Vec<HolderSecret>, AdminError> {
         if self.holder.is_empty() {
             return Ok(vec![read_secret(None)?]);
         }
@@ -44,7 +44,7 @@ impl Reading {
 }
 
 /// Finds out what kind of source a text names. This sends no request.
-pub fn source(text: &Path) -> Result<Source, AdminError> {
+pub(crate) fn source(text: &Path) -> Result<Source, AdminError> {
     let is_bucket = text.to_str().is_some_and(Location::is_bucket);
     if !is_bucket && !text.metadata().map_err(|source| AdminError::file(text, "read", source))?.is_dir() {
         return Ok(Source::File(text.to_owned()));
@@ -59,7 +59,7 @@ pub fn source(text: &Path) -> Result<Source, AdminError> {
 }
 
 /// Opens a directory or a bucket to which nodes back up, without its snapshots and its lists of other destinations.
-pub fn destination(text: &Path) -> Result<Box<dyn Objects>, AdminError> {
+pub(crate) fn destination(text: &Path) -> Result<Box<dyn Objects>, AdminError> {
     let all = open(text)?;
     Ok(Box::new(Blocking { bucket: all.bucket.without_snapshots(), with_lists: false, ..all }))
 }
@@ -72,7 +72,7 @@ fn open(text: &Path) -> Result<Blocking, AdminError> {
     Ok(Blocking { location, bucket, with_lists: true, runtime: runtime()? })
 }
 
-pub fn location(text: &str) -> Result<Location, AdminError> {
+pub(crate) fn location(text: &str) -> Result<Location, AdminError> {
     text.parse().map_err(|expected| {
         // The rest can contain a secret by mistake.
         let scheme = text.split_once("://").map_or("", |(scheme, _)| scheme);

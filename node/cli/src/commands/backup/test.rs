@@ -25,7 +25,7 @@ use crate::output::Output;
 
 /// A test of a backup, or the holders' answers.
 #[derive(Debug, Args)]
-pub struct Test {
+pub(crate) struct Test {
     /// Test this backup file, or the union of these sources, as `keymesh backup merge` reads them
     #[arg(value_name = "SOURCE", required_unless_present = "answers")]
     sources: Vec<PathBuf>,

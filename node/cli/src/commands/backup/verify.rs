@@ -13,7 +13,7 @@ use crate::output::Output;
 
 /// A backup to check.
 #[derive(Debug, Args)]
-pub struct Verify {
+pub(crate) struct Verify {
     /// Check this backup
     #[arg(value_name = "FILE")]
     file: PathBuf,

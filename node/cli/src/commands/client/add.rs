@@ -21,7 +21,7 @@ use crate::output::Output;
 
 /// A client to register. Options that the user omits keep their values if it exists.
 #[derive(Debug, Args)]
-pub struct Add {
+pub(crate) struct Add {
     /// Namespace and keyring, such as payments/app
     #[arg(value_name = "NAMESPACE/KEYRING")]
     keyring: String,
@@ -90,7 +90,7 @@ pub struct Add {
 
 /// A protocol, as written on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum ProtocolWord {
+pub(crate) enum ProtocolWord {
     /// Kubernetes' KMS plug-in API, version 2
     KmsV2,
     /// KMIP, for hypervisors, databases and storage
@@ -117,7 +117,7 @@ impl From<ProtocolWord> for ClientProtocol {
 
 /// An operation, as written on the command line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum OperationWord {
+pub(crate) enum OperationWord {
     /// Read keys and values
     Read,
     /// Create and change keys and values

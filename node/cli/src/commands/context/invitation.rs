@@ -46,7 +46,7 @@ struct File {
 
 /// The colleague whom `keymesh invite` names. This only saves typing, and grants nothing.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Invitee {
+pub(crate) struct Invitee {
     pub name: String,
     pub tenant: Option<TenantId>,
     pub roles: Vec<String>,
@@ -54,7 +54,7 @@ pub struct Invitee {
 
 /// An invitation whose genesis was verified.
 #[derive(Debug)]
-pub struct Invitation {
+pub(crate) struct Invitation {
     pub mesh: MeshId,
     /// Its genesis.
     pub genesis: MeshGenesis,
@@ -123,7 +123,7 @@ pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, 
 }
 
 /// Returns true if a file is an invitation or a part of one, and not a genesis, whose base64 has no braces.
-pub fn resembles(path: &Path) -> bool {
+pub(crate) fn resembles(path: &Path) -> bool {
     CarriedText::read(path, MAX_BYTES).is_ok_and(|text| text.expose_str().contains(['{', '}']))
 }
 
@@ -159,7 +159,7 @@ fn parse(path: &Path, text: &CarriedText) -> Result<Invitation, AdminError> {
 
 impl Invitation {
     /// Returns notes for the invited user: what to compare, and whether the key belongs to an operator.
-    pub fn notes(&self, mesh: Option<&MeshState>, key: Option<PrincipalId>) -> Vec<String> {
+    pub(crate) fn notes(&self, mesh: Option<&MeshState>, key: Option<PrincipalId>) -> Vec<String> {
         let founders: Vec<String> = self.genesis.founders.iter().map(|founder| founder.name.clone()).collect();
         let mut notes = vec![format!(
             "NOTE: this is mesh {}, founded by {}; compare its id with the one that you received separately",

@@ -28,7 +28,7 @@ Examples:
   keymesh approve carol      # shows the change, and asks for the name again
 
 What one command proposed is one change. Scripts give a complete id, and agree to that proposal alone. To deny a request, or to approve for longer: keymesh approval --help")]
-pub struct Approve {
+pub(crate) struct Approve {
     /// A machine, or a change by its name or id, as in `keymesh inbox`
     #[arg(value_name = "MACHINE|NAME|ID")]
     machine: Option<String>,

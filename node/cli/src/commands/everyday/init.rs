@@ -32,7 +32,7 @@ Examples:
 
 The command writes mesh.genesis for the nodes. For real use, name two other operators, who get their ids from `keymesh person
 new`. Then one lost key does not end all changes, and one stolen key can admit no node.")]
-pub struct Init {
+pub(crate) struct Init {
     /// Your name
     #[arg(value_parser = new_name)]
     name: String,
@@ -51,7 +51,7 @@ pub struct Init {
 
 /// The key of a new user.
 #[derive(Debug, Args)]
-pub struct OwnKey {
+pub(crate) struct OwnKey {
     /// Protect your key with a passphrase, if it is new; to use an existing key instead, pass --as
     #[arg(long, conflicts_with = "sign-as")]
     passphrase: bool,
@@ -60,7 +60,7 @@ pub struct OwnKey {
 impl OwnKey {
     /// Returns the key file in `--as`, the one that the context has for this `mesh`, or else the file next to the context that
     /// has the user's name. Creates that one if it is missing, and offers a passphrase to a user who joins an existing mesh.
-    pub fn find_or_create(
+    pub(crate) fn find_or_create(
         &self,
         env: &Env,
         mesh: Option<MeshId>,

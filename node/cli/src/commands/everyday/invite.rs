@@ -39,7 +39,7 @@ Example:
   keymesh invite gus --role admin --role operator    # also manages the nodes
 
 Check with the colleague, for example by telephone, that the id is really theirs. When a colleague leaves: keymesh revoke carol")]
-pub struct Invite {
+pub(crate) struct Invite {
     /// The colleague's name, to write an invitation; or NAME=ID from the answer, to grant the rights
     #[arg(value_name = "NAME[=ID]")]
     who: String,
@@ -62,7 +62,7 @@ Examples:
 
 If you have a key for this mesh, you keep it. Otherwise, one is created on this computer and never leaves it. At a terminal, you
 can give it a passphrase. For a machine, see `keymesh-agent join`; for a node, `keymesh node join`.")]
-pub struct Join {
+pub(crate) struct Join {
     /// Read this invitation, which `keymesh invite` or `keymesh node add` wrote
     #[arg(value_name = "FILE")]
     invitation: PathBuf,

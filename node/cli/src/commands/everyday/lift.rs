@@ -20,7 +20,7 @@ Examples:
 
 Other admins may have to agree. Removed admins and revoked roles do not return: use `keymesh invite`. For an emergency stop:
 keymesh halt lift")]
-pub struct Lift {
+pub(crate) struct Lift {
     /// The machine, agent, person or key, by name or id
     #[arg(value_name = "MACHINE|PERSON|KEY")]
     key_or_machine: String,

@@ -2,9 +2,9 @@
 //! needs the same rights and leaves the same records. `machine add`, `node add` and `backup` are with their nouns.
 
 pub mod approve;
-pub mod init;
+pub(crate) mod init;
 pub mod invite;
-pub mod lift;
+pub(crate) mod lift;
 pub mod revoke;
 pub mod who;
 pub mod why;
@@ -16,7 +16,7 @@ use crate::output::Output;
 
 /// The results of several operations as one.
 #[derive(Debug, Default)]
-pub struct Steps {
+pub(crate) struct Steps {
     lines: Vec<String>,
     json: Map<String, Value>,
     is_bad: bool,
@@ -24,7 +24,7 @@ pub struct Steps {
 
 impl Steps {
     /// Adds the text of a result, and its JSON under this name.
-    pub fn add(&mut self, name: &str, output: Output) {
+    pub(crate) fn add(&mut self, name: &str, output: Output) {
         self.say(output.text.trim_end());
         self.is_bad |= output.bad;
         self.record(name, output.json);
@@ -41,7 +41,7 @@ impl Steps {
     }
 
     /// Adds a line to the text, and to the list `notes` in the JSON.
-    pub fn note(&mut self, line: impl Into<String>) {
+    pub(crate) fn note(&mut self, line: impl Into<String>) {
         let line = line.into();
         if let Value::Array(notes) = self.json.entry("notes").or_insert_with(|| Value::Array(Vec::new())) {
             notes.push(line.as_str().into());
@@ -50,7 +50,7 @@ impl Steps {
     }
 
     /// Adds the finished steps to the error of a later one, because they remain.
-    pub fn before(&self, error: AdminError) -> AdminError {
+    pub(crate) fn before(&self, error: AdminError) -> AdminError {
         if self.lines.is_empty() { error } else { error.hint(format!("done so far:\n{}", self.lines.join("\n"))) }
     }
 

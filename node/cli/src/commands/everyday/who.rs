@@ -17,7 +17,7 @@ Examples:
 
 If a key and a machine have the name, it means the key; the machine is then join:NAME. For every single request, see `keymesh
 audit`; for who could get a key, `keymesh report access`.")]
-pub struct Who {
+pub(crate) struct Who {
     /// Show only this key or machine
     #[arg(value_name = "KEY|MACHINE")]
     key_or_machine: Option<String>,

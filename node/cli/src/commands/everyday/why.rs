@@ -19,7 +19,7 @@ Examples:
   keymesh why i-0abc web-1   # would it get this key?
 
 Exits with 1 if the machine does not get the key, because it is refused or because the nodes cannot release the key now.")]
-pub struct Why {
+pub(crate) struct Why {
     /// The machine, by name, id or the start of its id [default: the one that was refused last]
     #[arg(value_name = "MACHINE")]
     machine: Option<String>,

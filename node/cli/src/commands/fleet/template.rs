@@ -10,7 +10,7 @@ use crate::commands::plan::user_data::{checksum, package_url};
 /// The disks of a fleet's machines.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "User data", group = ArgGroup::new("volumes").args(["disks", "encrypt_root"]).multiple(true))]
-pub struct TemplateArgs {
+pub(crate) struct TemplateArgs {
     /// Also write user data that encrypts this disk, named as in the template: /dev/sdf on AWS, its device name on Google Cloud,
     /// lun0 on Azure; repeat it with --mount for more
     #[arg(long = "disk", value_name = "NAME", requires = "mounts")]
@@ -53,7 +53,7 @@ pub struct TemplateArgs {
 
 impl TemplateArgs {
     /// Returns the template, or `None` if nothing is to be encrypted.
-    pub fn template(self) -> Result<Option<Template>, AdminError> {
+    pub(crate) fn template(self) -> Result<Option<Template>, AdminError> {
         if self.disks.len() != self.mounts.len() {
             return Err(
                 AdminError::usage("the numbers of --disk and --mount differ").hint("give each disk one --mount")

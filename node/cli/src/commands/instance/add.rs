@@ -41,7 +41,7 @@ A key that the machine does not own needs a permit of its own, and its owner kee
 
 With a name, only the ticket proves who the machine is. With its id in a cloud, the cloud has to confirm that, too; see `keymesh
 evidence trust`.")]
-pub struct Add {
+pub(crate) struct Add {
     /// A new name, or the machine's id in its cloud, such as aws:123456789012:i-0abc0abc0abc0abc0
     #[arg(value_name = "NAME|ID")]
     name: String,

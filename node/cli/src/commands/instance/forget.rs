@@ -12,7 +12,7 @@ use crate::output::Output;
 
 /// The instances to forget.
 #[derive(Debug, Args)]
-pub struct Forget {
+pub(crate) struct Forget {
     /// Revoked instances, by their full id or their id in the cloud's console
     #[arg(value_name = "INSTANCE", required_unless_present = "after", conflicts_with = "after")]
     instances: Vec<String>,

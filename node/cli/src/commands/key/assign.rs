@@ -18,7 +18,7 @@ Examples:
 
 Policies read context.owns, which is true for the owner alone. The previous owner loses the key as soon as enough admins agree,
 and the next one gets it when the nodes have confirmed that. If the keyring has no permit for owners, the command adds it.")]
-pub struct Assignment {
+pub(crate) struct Assignment {
     /// The key, by path or id
     key: String,
     /// The machine, by name or id

@@ -18,7 +18,7 @@ Examples:
   keymesh key lend payments/disks/db-1 drill-1 --end
 
 The owner keeps the key. Policies treat the borrower like the owner, but it adds no versions, and never inherits the key.")]
-pub struct Lending {
+pub(crate) struct Lending {
     /// The key, by path or id
     key: String,
     /// The machine, by name or id

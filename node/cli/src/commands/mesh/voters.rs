@@ -17,7 +17,7 @@ Examples:
   keymesh mesh voters --auto --as ann.key              # let the mesh choose again
 
 More than half of the operators have to agree. Choose nodes in different zones; three voters can spare one, seven two.")]
-pub struct Voters {
+pub(crate) struct Voters {
     /// Propose that only these nodes vote, at most seven
     #[arg(value_name = "NODE", conflicts_with = "auto")]
     nodes: Vec<String>,
@@ -35,7 +35,7 @@ Example:
 Use this only if so many voters are destroyed that the others are not enough. More than half of the operators have to
 agree; then all remaining voters decide without the lost ones. This must be true: if a lost node still runs somewhere, two
 groups of nodes can make different decisions.")]
-pub struct Lost {
+pub(crate) struct Lost {
     /// Voters whose machines are destroyed or switched off permanently
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
@@ -50,6 +50,6 @@ pub fn run(env: &Env, command: &Voters) -> Result<Output, AdminError> {
     apply(env, voters::propose(env, &command.nodes)?)
 }
 
-pub fn declare_lost(env: &Env, command: &Lost) -> Result<Output, AdminError> {
+pub(crate) fn declare_lost(env: &Env, command: &Lost) -> Result<Output, AdminError> {
     command.consent.apply(env, voters::declare_lost(env, &command.nodes)?)
 }

@@ -51,7 +51,7 @@ Examples:
 
 Then give the file invite.json in its directory to an operator, who runs `keymesh node add`. The same command starts the node
 again. For other ports and for firewalls, see `keymesh node init`.")]
-pub struct Join {
+pub(crate) struct Join {
     /// Read the mesh from this file: mesh.genesis, or an invitation from `keymesh node add`
     #[arg(value_name = "FILE")]
     mesh: PathBuf,
@@ -99,7 +99,7 @@ Example:
 The command admits the nodes to the mesh. If you are an admin of the selected tenant, it also places the tenant on them. If
 others have to agree, they run the same command. It does not change who has shares of the root key, but shows how, unless
 the root would then survive fewer failures.")]
-pub struct Add {
+pub(crate) struct Add {
     /// The files invite.json of running nodes, or their directories
     #[arg(value_name = "INVITE")]
     invites: Vec<PathBuf>,

@@ -28,7 +28,7 @@ const MAX_BYTES: usize = 64 * 1024;
 
 /// The continuous backups of a new node.
 #[derive(Debug, Default, Args)]
-pub struct BackupArgs {
+pub(crate) struct BackupArgs {
     /// Back up continuously to this bucket or directory; repeatable. Credentials in the current directory are copied to the node's
     #[arg(long = "backup", value_name = "DESTINATION", requires = "backup_to", value_parser = destination)]
     backup_destinations: Vec<Location>,
@@ -41,12 +41,12 @@ pub struct BackupArgs {
 pub struct Copies(BTreeMap<PathBuf, Zeroizing<Vec<u8>>>);
 
 impl BackupArgs {
-    pub fn is_given(&self) -> bool {
+    pub(crate) fn is_given(&self) -> bool {
         !self.backup_destinations.is_empty()
     }
 
     /// Fills in the section of a node in `dir`, and reads the files that it needs there.
-    pub fn configure(&self, section: &mut Backup, dir: &Path) -> Result<Copies, AdminError> {
+    pub(crate) fn configure(&self, section: &mut Backup, dir: &Path) -> Result<Copies, AdminError> {
         let mut copies = BTreeMap::new();
         let mut copy = |file: &Path| -> Result<PathBuf, AdminError> {
             let (content, name) = (Zeroizing::new(read_bytes(file, MAX_BYTES)?), file.file_name().unwrap_or_default());
@@ -89,7 +89,7 @@ impl BackupArgs {
     }
 
     /// Tries the destinations of the node that was set up in `dir`, and warns about their problems.
-    pub fn probe(&self, env: &Env, dir: &Path) -> Result<(), AdminError> {
+    pub(crate) fn probe(&self, env: &Env, dir: &Path) -> Result<(), AdminError> {
         if !self.is_given() {
             return Ok(());
         }

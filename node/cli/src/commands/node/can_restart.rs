@@ -44,7 +44,7 @@ Example:
   keymesh node can-restart --config /var/lib/keymesh/node/node.toml --wait 10min && systemctl restart keymesh
 
 After an upgrade, the service `keymesh-restart` of the packages does this.")]
-pub struct CanRestart {
+pub(crate) struct CanRestart {
     /// Read this node configuration
     #[arg(long, value_name = "FILE")]
     config: PathBuf,

@@ -38,7 +38,7 @@ const STORE: &str = "data/store.redb";
 pub(super) const OWN_FILES: [&str; 6] = [CONFIG, UNFINISHED, KEY, GENESIS, INVITE, "data"];
 
 /// Runs `keymesh node init`.
-pub fn init(env: &Env, init: &InitArgs, if_new: bool) -> Result<Output, AdminError> {
+pub(crate) fn init(env: &Env, init: &InitArgs, if_new: bool) -> Result<Output, AdminError> {
     let (dir, path) = (&init.dir, init.dir.join(CONFIG));
     let mut output = if finish_interrupted(dir)? {
         let config = Config::load(&path).map_err(failed)?;
@@ -70,7 +70,7 @@ fn difference(init: &InitArgs) -> Option<String> {
 }
 
 /// Completes a node whose set-up was interrupted after its key was written. Returns false if there is none.
-pub fn finish_interrupted(dir: &Path) -> Result<bool, AdminError> {
+pub(crate) fn finish_interrupted(dir: &Path) -> Result<bool, AdminError> {
     let _lock = lock(dir);
     let has = |name: &str| dir.join(name).exists();
     let is_interrupted = has(UNFINISHED) && has(INVITE) && has(KEY) && !has(CONFIG);

@@ -36,7 +36,7 @@ This reads the section `[hardware]` of node.toml:
 This is a preview: use it only for tests. Run the command as the user who runs the node. The token generates a key pair if it
 has none with this label. The private key never leaves the token, so make backups with the vendor's tools: without the key,
 nothing under the root opens.")]
-pub struct Hardware {
+pub(crate) struct Hardware {
     /// Read this node configuration
     #[arg(long, value_name = "FILE")]
     config: PathBuf,

@@ -39,7 +39,7 @@ Examples:
 A passphrase needs at least 12 characters; `openssl rand -base64 24` creates a good one.
 Run it as the user who owns the key file. Other users must not be able to read the file with the passphrase or PIN. The node
 can continue to run, and uses the new protection from its next start.")]
-pub struct Protect {
+pub(crate) struct Protect {
     /// Read this node configuration
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
@@ -61,7 +61,7 @@ pub struct Protect {
 
 /// The ways to protect a key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Method {
+pub(crate) enum Method {
     /// A passphrase
     Passphrase,
     /// A systemd credential, which the TPM can encrypt
@@ -73,7 +73,7 @@ pub enum Method {
 
 /// The passphrase, credential or token of a new protection.
 #[derive(Debug, Default, PartialEq, Eq, Args)]
-pub struct SecretArgs {
+pub(crate) struct SecretArgs {
     /// Read the passphrase or PIN from this file, now and at every start
     #[arg(long, value_name = "FILE", visible_alias = "pin-file")]
     passphrase_file: Option<PathBuf>,
@@ -101,7 +101,7 @@ pub struct SecretArgs {
 
 /// The passphrase or PIN of an existing key file.
 #[derive(Debug, Default, Args)]
-pub struct PassphraseArgs {
+pub(crate) struct PassphraseArgs {
     /// Read the passphrase or PIN of the node's key from this file descriptor, if it is not where `keymesh node protect`
     /// saved it
     #[arg(long, value_name = "N", visible_alias = "pin-fd")]
@@ -115,7 +115,7 @@ impl PassphraseArgs {
     }
 
     /// Returns a source that reads only the node with this configuration, with the node's own key.
-    pub fn own_node<'e>(&self, env: &'e Env, config: &Path) -> Result<Source<'e>, AdminError> {
+    pub(crate) fn own_node<'e>(&self, env: &'e Env, config: &Path) -> Result<Source<'e>, AdminError> {
         let secret = self.read()?;
         let config = Config::load(config).map_err(failed)?;
         let identity = node_key::open(&config.key_file, secret.as_ref()).map_err(failed)?.identity;
@@ -136,7 +136,7 @@ fn credential_name(text: &str) -> Result<String, String> {
 }
 
 impl SecretArgs {
-    pub fn recovery_file(&self) -> Option<&Path> {
+    pub(crate) fn recovery_file(&self) -> Option<&Path> {
         self.recovery_file.as_deref()
     }
 

@@ -20,7 +20,7 @@ Examples:
 Start the new nodes first. The command admits them, places the tenants on them, moves the shares of all roots, and removes the
 old nodes, whether these run or not. At a terminal, it waits for the others who have to run it. In a script, it does what your
 key may do now, and prints who runs it next. It exits with 1 until it prints `may be erased`, and is safe to interrupt and repeat.")]
-pub struct Replace {
+pub(crate) struct Replace {
     /// The nodes that leave, by name or id
     #[arg(value_name = "NODE")]
     old: Vec<String>,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-pub use keymesh_admin::report::new_node::NewNode;
+pub(crate) use keymesh_admin::report::new_node::NewNode;
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::path_text;
 use keymesh_admin::text::view::View;
@@ -13,7 +13,7 @@ use serde::Serialize;
 
 /// The result of `keymesh node invite`.
 #[derive(Debug, Serialize)]
-pub struct NodeInvite {
+pub(crate) struct NodeInvite {
     /// The file that was written.
     pub invite: String,
     pub node: NodeId,
@@ -25,7 +25,7 @@ pub struct NodeInvite {
 
 /// The result of `keymesh node protect`.
 #[derive(Debug, Serialize)]
-pub struct KeyProtection {
+pub(crate) struct KeyProtection {
     pub node: NodeId,
     /// The key file.
     pub key: String,
@@ -56,7 +56,7 @@ impl KeyProtection {
     }
 
     /// Returns the risks of this protection.
-    pub fn notes(&self) -> Vec<String> {
+    pub(crate) fn notes(&self) -> Vec<String> {
         let Self { protection, passphrase_from, has_recovery, changed, .. } = self;
         let can_be_lost = match *protection {
             _ if *has_recovery => None,

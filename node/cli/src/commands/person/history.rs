@@ -10,7 +10,7 @@ use crate::output::Output;
 
 /// A person, and the period to cover.
 #[derive(Debug, Args)]
-pub struct History {
+pub(crate) struct History {
     /// The person, by name or id, or a key file
     #[arg(value_name = "NAME|ID|KEYFILE")]
     who: String,
@@ -19,7 +19,7 @@ pub struct History {
 }
 
 /// Examples for the help.
-pub const HELP: &str = "\
+pub(crate) const HELP: &str = "\
 Examples:
   keymesh person history eve                       # in the mesh and in all tenants that you may read
   keymesh person history eve --since 2026-05-01 --tenant acme

@@ -22,7 +22,7 @@ pub struct Revoke {
 }
 
 /// Examples for the help.
-pub const HELP: &str = "\
+pub(crate) const HELP: &str = "\
 Examples:
   keymesh person revoke eve --dry-run          # shows everything that would end
   keymesh person revoke eve --as ann.key       # suspends eve at once, and proposes her removal

@@ -20,13 +20,13 @@ use super::questions::{Form, QUESTIONS, Question, Sheet};
 const MAX_BYTES: usize = 64 * 1024;
 
 /// Returns answers for three clouds, as an example.
-pub fn example() -> Answers {
+pub(crate) fn example() -> Answers {
     let clouds = ["aws/eu-west-1a", "gcp/europe-west4-b", "azure/westeurope-1"].map(str::to_owned).into();
     Answers { clouds, ..Answers::default() }
 }
 
 /// Writes answers as a file, with the question before each.
-pub fn render(answers: &Answers, persons: &Persons) -> String {
+pub(crate) fn render(answers: &Answers, persons: &Persons) -> String {
     let values = to_json(&Sheet { persons: persons.clone(), mesh: answers.clone() });
     let field = |question: &Question| {
         let choice = match question.form {

@@ -27,7 +27,7 @@ struct Bucket {
 }
 
 /// The two buckets of a plan, and the second recipient of its backups.
-pub struct Buckets {
+pub(crate) struct Buckets {
     both: [Bucket; 2],
     /// The card of the last recovery holder.
     pub spare: String,
@@ -40,12 +40,12 @@ impl Buckets {
     }
 
     /// Returns the names and contents of the scripts that create them.
-    pub fn scripts(&self) -> [(String, String); 2] {
+    pub(crate) fn scripts(&self) -> [(String, String); 2] {
         self.both.each_ref().map(|bucket| (format!("bucket-{}.sh", bucket.provider), bucket.script.clone()))
     }
 
     /// Returns the step of the person who prepares them. `out` is the directory with the plan's files.
-    pub fn prepare(&self, person: &str, out: Option<&Path>) -> Step {
+    pub(crate) fn prepare(&self, person: &str, out: Option<&Path>) -> Step {
         let [one, other] = self.scripts().map(|(name, _)| path_text(&out.unwrap_or(Path::new("")).join(name)));
         let source = if out.is_some() { "" } else { " `keymesh plan` writes both with --out DIR." };
         let purpose = format!(
@@ -58,7 +58,7 @@ impl Buckets {
     }
 
     /// Returns the files that each node needs.
-    pub fn files(&self) -> Vec<&str> {
+    pub(crate) fn files(&self) -> Vec<&str> {
         ["safe.holder", &self.spare]
             .into_iter()
             .chain(self.both.iter().filter_map(|bucket| bucket.credentials))
@@ -66,7 +66,7 @@ impl Buckets {
     }
 
     /// Returns the options of `keymesh node join`.
-    pub fn options(&self) -> String {
+    pub(crate) fn options(&self) -> String {
         let [one, other] = &self.both;
         format!(
             " --backup '{}' --backup '{}' --backup-to safe.holder --backup-to {}",
@@ -75,7 +75,7 @@ impl Buckets {
     }
 
     /// Returns their section in `node.toml`.
-    pub fn section(&self) -> String {
+    pub(crate) fn section(&self) -> String {
         let [one, other] = &self.both;
         format!(
             "\n[backup]\nto = [\"safe.holder\", \"{}\"]\ndestinations = [\"{}\", \"{}\"]\n",
@@ -84,7 +84,7 @@ impl Buckets {
     }
 
     /// Returns the step that adds them to nodes that run already.
-    pub fn add_later(&self) -> Step {
+    pub(crate) fn add_later(&self) -> Step {
         let commands = vec![
             format!("install -o keymesh -m 600 {} {DIR}", self.files().join(" ")),
             format!("printf '{}' >> {DIR}/node.toml", self.section().replace('\n', r"\n")),

@@ -1,6 +1,6 @@
 //! The commands that start a planned node on its machine.
 
-pub use keymesh_admin::report::new_node::SERVICE_DIRECTORY as DIR;
+pub(crate) use keymesh_admin::report::new_node::SERVICE_DIRECTORY as DIR;
 use keymesh_admin::report::plan::Step;
 use keymesh_advisor::planner::{Hardware, Plan, PlannedNode};
 

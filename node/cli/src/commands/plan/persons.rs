@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 const ADMINS: [&str; 3] = ["ann", "bob", "cleo"];
 const HOLDERS: [&str; 3] = ["dan", "eve", "fay"];
 /// The operators of a service provider.
-pub const OPERATORS: [&str; 3] = ["operator-1", "operator-2", "operator-3"];
+pub(crate) const OPERATORS: [&str; 3] = ["operator-1", "operator-2", "operator-3"];
 
 /// The answers about persons. An empty list selects the names of the guide.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Persons {
+pub(crate) struct Persons {
     admin_names: Vec<String>,
     holder_names: Vec<String>,
 }
 
 impl Persons {
-    pub fn admins(&self, answers: &Answers) -> Vec<String> {
+    pub(crate) fn admins(&self, answers: &Answers) -> Vec<String> {
         if !self.admin_names.is_empty() {
             return self.admin_names.clone();
         }
@@ -26,12 +26,12 @@ impl Persons {
         ADMINS.map(String::from).into_iter().chain(further).take(answers.admins as usize).collect()
     }
 
-    pub fn holders(&self) -> [String; 3] {
+    pub(crate) fn holders(&self) -> [String; 3] {
         self.holder_names.clone().try_into().unwrap_or_else(|_| HOLDERS.map(String::from))
     }
 
     /// Checks that each person has one valid name, whose files no other key uses.
-    pub fn check(&self, answers: &Answers) -> Result<(), AnswerError> {
+    pub(crate) fn check(&self, answers: &Answers) -> Result<(), AnswerError> {
         for (field, names, number, taken) in [
             ("admin_names", &self.admin_names, answers.admins as usize, &OPERATORS[..]),
             ("holder_names", &self.holder_names, HOLDERS.len(), &["safe"][..]),

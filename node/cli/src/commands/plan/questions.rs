@@ -17,7 +17,7 @@ const LINE_BYTES: u64 = 4096;
 
 /// The answers to all questions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sheet {
+pub(crate) struct Sheet {
     #[serde(flatten)]
     pub persons: Persons,
     #[serde(flatten)]
@@ -36,7 +36,7 @@ pub struct Question {
 
 /// The form of an answer.
 #[derive(Debug, Clone, Copy)]
-pub enum Form {
+pub(crate) enum Form {
     Text,
     Number,
     /// A list of zones, possibly empty.
@@ -49,7 +49,7 @@ pub enum Form {
 const PARTS: Form = Form::OneOf(&["node", "zone", "provider"]);
 
 /// All questions, in the order of the fields of [`Answers`] and [`Persons`].
-pub static QUESTIONS: [Question; 15] = [
+pub(crate) static QUESTIONS: [Question; 15] = [
     Question {
         field: "name",
         text: "What is the name of the mesh?",
@@ -148,7 +148,7 @@ impl Form {
     }
 
     /// Describes what to write.
-    pub fn expected(self) -> String {
+    pub(crate) fn expected(self) -> String {
         match self {
             Self::Text => "a text".to_owned(),
             Self::Number => "a whole number".to_owned(),
@@ -175,7 +175,7 @@ impl Form {
 
 impl Question {
     /// Returns the answers with another answer to this question. `None` if the value has another form.
-    pub fn answered(&self, answers: &Sheet, value: Value) -> Option<Sheet> {
+    pub(crate) fn answered(&self, answers: &Sheet, value: Value) -> Option<Sheet> {
         let mut fields = to_json(answers);
         fields[self.field] = value;
         serde_json::from_value(fields).ok()

@@ -54,7 +54,7 @@ fn endorsement(people: &[String], what: &str) -> Option<Step> {
 
 /// Returns the steps from the first person's key to a backup and the first encrypted disk. `out` is the directory with the
 /// plan's files.
-pub fn steps(plan: &Plan, persons: &Persons, out: Option<&Path>, has_user_data: bool) -> Vec<Step> {
+pub(crate) fn steps(plan: &Plan, persons: &Persons, out: Option<&Path>, has_user_data: bool) -> Vec<Step> {
     let (answers, name) = (&plan.answers, &plan.answers.name);
     let admins = Group { names: persons.admins(answers), approvals: answers.approvals as usize };
     let holder_names = persons.holders();

@@ -5,7 +5,7 @@
 
 use keymesh_advisor::planner::Plan;
 
-pub const FILE: &str = "tenant.toml";
+pub(crate) const FILE: &str = "tenant.toml";
 
 /// A cloud in which machines can prove their identity.
 pub struct Cloud {
@@ -70,7 +70,7 @@ impl Cloud {
     }
 
     /// Returns the text of the file.
-    pub fn file(&self, tenant: &str) -> String {
+    pub(crate) fn file(&self, tenant: &str) -> String {
         format!(
             r#"# The tenant {tenant}, for `keymesh apply`. Replace every value in angle brackets, and keep the file in git.
 # tenant-file.md in the manual describes all entries, and fleets.md the rules for other clouds.

@@ -28,7 +28,7 @@ retry() {
 
 /// The options for user data.
 #[derive(Debug, Default, Args)]
-pub struct UserData {
+pub(crate) struct UserData {
     /// Also write cloud-init user data for each node, as NODE.yaml, with this file from `keymesh init`
     #[arg(long, value_name = "FILE", requires = "out")]
     genesis: Option<PathBuf>,
@@ -41,12 +41,12 @@ pub struct UserData {
 }
 
 impl UserData {
-    pub fn is_wanted(&self) -> bool {
+    pub(crate) fn is_wanted(&self) -> bool {
         self.genesis.is_some()
     }
 
     /// Returns the name and the text of each node's file, or none without a genesis.
-    pub fn files(&self, plan: &Plan) -> Result<Vec<(String, String)>, AdminError> {
+    pub(crate) fn files(&self, plan: &Plan) -> Result<Vec<(String, String)>, AdminError> {
         let Some(genesis) = &self.genesis else { return Ok(Vec::new()) };
         if matches!(plan.answers.hardware, Hardware::Hsm) {
             return Err(AdminError::usage("nodes with an HSM need its PIN, which must not be in user data")
@@ -108,7 +108,7 @@ runcmd:
     }
 }
 
-pub fn package_url(text: &str) -> Result<String, &'static str> {
+pub(crate) fn package_url(text: &str) -> Result<String, &'static str> {
     if text.contains(['@', '?']) {
         return Err("user data is not secret; write a URL without a password or a query");
     }
@@ -120,7 +120,7 @@ pub fn package_url(text: &str) -> Result<String, &'static str> {
         .ok_or("write an HTTP or HTTPS URL in ASCII, without spaces, that ends in .deb or .rpm")
 }
 
-pub fn checksum(text: &str) -> Result<String, &'static str> {
+pub(crate) fn checksum(text: &str) -> Result<String, &'static str> {
     let is_checksum = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_checksum.then(|| text.to_owned()).ok_or("write the 64 hex digits that `sha256sum` prints")
 }

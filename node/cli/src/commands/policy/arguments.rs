@@ -7,7 +7,7 @@ use keymesh_admin::policy::evaluation_context::DraftSource;
 
 /// Selects the text and what to do with it.
 #[derive(Debug, Args)]
-pub struct Edit {
+pub(crate) struct Edit {
     /// Scope: `/`, a namespace or a keyring, by path or id
     #[arg(value_name = "SCOPE-PATH")]
     pub scope: String,
@@ -19,7 +19,7 @@ pub struct Edit {
     pub discard: bool,
 }
 
-pub const EDIT: &str = "\
+pub(crate) const EDIT: &str = "\
 Examples:
   keymesh policy edit payments --file payments.cedar --as ann.key   # share your text
   keymesh policy edit payments > payments.cedar                     # save the shared text
@@ -29,7 +29,7 @@ Changes to different rules are merged, including those from both sides of a part
 rule, both texts are shown. The text has no effect until an admin sets it as the policy.";
 
 #[derive(Debug, Args)]
-pub struct Test {
+pub(crate) struct Test {
     /// Test file: TOML, JSON or CSV
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
@@ -41,7 +41,7 @@ pub struct Test {
 }
 
 /// Examples for the help of `test`.
-pub const TEST: &str = "\
+pub(crate) const TEST: &str = "\
 Examples:
   keymesh policy test payments.toml
   keymesh policy test payments.toml --policy payments.cedar --scope payments   # a draft, before it is set
@@ -72,7 +72,7 @@ Exits with 0 if every case has the expected result, 1 if not or if a policy cann
 4 if no node answers.";
 
 #[derive(Debug, Args)]
-pub struct Explain {
+pub(crate) struct Explain {
     /// Instance: its full id, or its id in the cloud's console
     #[arg(value_name = "INSTANCE")]
     pub instance: String,
@@ -87,7 +87,7 @@ pub struct Explain {
 }
 
 /// Examples for the help of `explain`.
-pub const EXPLAIN: &str = "\
+pub(crate) const EXPLAIN: &str = "\
 Examples:
   keymesh policy explain i-0abc0abc0abc0abc0 payments/volumes/web-1
   keymesh policy explain i-0abc0abc0abc0abc0                # its last refusal in the audit log
@@ -98,7 +98,7 @@ PERMITTED means that nodes release the key. DEPENDS means that it depends on the
 Exits with 0 only if the result is PERMITTED.";
 
 #[derive(Debug, Args)]
-pub struct Replay {
+pub(crate) struct Replay {
     /// Cedar text to evaluate
     #[arg(value_name = "DRAFT")]
     pub file: PathBuf,
@@ -111,7 +111,7 @@ pub struct Replay {
 }
 
 /// Examples for the help of `replay`.
-pub const REPLAY: &str = "\
+pub(crate) const REPLAY: &str = "\
 Examples:
   keymesh policy replay payments.cedar
   keymesh policy replay payments.cedar --scope payments --last 500
@@ -123,7 +123,7 @@ ones will be similar. `keymesh policy check` tests the draft on every enrolled i
 Exits with 1 if a machine would lose access.";
 
 #[derive(Debug, Args)]
-pub struct History {
+pub(crate) struct History {
     /// Show only the policies of this scope
     #[arg(value_name = "SCOPE-PATH")]
     pub scope: Option<String>,
@@ -133,7 +133,7 @@ pub struct History {
 }
 
 #[derive(Debug, Args)]
-pub struct Diff {
+pub(crate) struct Diff {
     /// Scope: `/`, a namespace or a keyring, by path or id
     #[arg(value_name = "SCOPE-PATH")]
     pub scope: String,
@@ -146,10 +146,10 @@ pub struct Diff {
 }
 
 /// Examples for the help of `history`.
-pub const HISTORY: &str = "Examples:\n  keymesh policy history payments\n  keymesh policy history --short";
+pub(crate) const HISTORY: &str = "Examples:\n  keymesh policy history payments\n  keymesh policy history --short";
 
 /// Examples for the help of `diff`.
-pub const DIFF: &str = "\
+pub(crate) const DIFF: &str = "\
 Examples:
   keymesh policy diff payments                            # the last change
   keymesh policy diff payments payments.cedar             # what a file would change
@@ -159,7 +159,7 @@ If two policies are in force because they were set on both sides of a partition,
 
 /// The flags for a draft that replaces a policy in force.
 #[derive(Debug, Default, Args)]
-pub struct DraftFlags {
+pub(crate) struct DraftFlags {
     /// Evaluate this Cedar text instead of the policy in force for its scope
     #[arg(long, value_name = "FILE")]
     policy: Option<PathBuf>,

@@ -10,7 +10,7 @@ use crate::output::Output;
 
 /// A provider to accept.
 #[derive(Debug, Args)]
-pub struct Acceptance {
+pub(crate) struct Acceptance {
     /// The provider, as in the zones of its nodes, such as aws
     provider: String,
     #[command(flatten)]

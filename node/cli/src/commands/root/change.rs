@@ -13,7 +13,7 @@ use crate::output::Output;
 
 /// Selects a committee, and how long to wait.
 #[derive(Debug, Args)]
-pub struct Which {
+pub(crate) struct Which {
     /// Select a root by id if several are live; see `keymesh root status`
     #[arg(long, value_name = "ID")]
     root: Option<String>,
@@ -27,7 +27,7 @@ pub struct Which {
 
 /// New shares for other custodians.
 #[derive(Debug, Args)]
-pub struct ReshareTo {
+pub(crate) struct ReshareTo {
     /// Give the shares to these custodians, as in "3 of n1 n2 n3 n4 n6" or "own: 2 of c1 c2 c3, faults 0"
     #[arg(long, value_name = "T of NODE ...")]
     to: CommitteeText,
@@ -46,11 +46,11 @@ impl From<Which> for Selection {
     }
 }
 
-pub fn refresh(env: &Env, which: Which) -> Result<Output, AdminError> {
+pub(crate) fn refresh(env: &Env, which: Which) -> Result<Output, AdminError> {
     apply(env, change::refresh(env, &which.into())?)
 }
 
-pub fn reshare(env: &mut Env, ReshareTo { to, lost, which, consent }: ReshareTo) -> Result<Output, AdminError> {
+pub(crate) fn reshare(env: &mut Env, ReshareTo { to, lost, which, consent }: ReshareTo) -> Result<Output, AdminError> {
     let procedure = change::reshare(env, which.into(), to, &lost)?;
     consent.follow(env, procedure)
 }

@@ -12,7 +12,7 @@ use crate::output::Output;
 
 /// A drill of recovery holders.
 #[derive(Debug, Args)]
-pub struct Drill {
+pub(crate) struct Drill {
     /// Evaluate these answers of the holders; without any, write the request for them
     #[arg(value_name = "ANSWER")]
     answers: Vec<PathBuf>,

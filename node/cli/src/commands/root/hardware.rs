@@ -24,20 +24,20 @@ Nothing under such a root opens without the token. The key is shown as a compres
 
 /// The name of a new hardware term, and the file with its public key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TermFile {
+pub(crate) struct TermFile {
     name: String,
     path: PathBuf,
 }
 
 /// Parses `NAME=PUBLIC.pem`.
-pub fn term_file(text: &str) -> Result<TermFile, String> {
+pub(crate) fn term_file(text: &str) -> Result<TermFile, String> {
     let parts = text.split_once('=').filter(|(_, path)| !path.is_empty());
     let (name, path) = parts.ok_or("write a name and the file with the public key, such as bank=bank.pem")?;
     Ok(TermFile { name: new_name(name).map_err(|error| error.to_string())?, path: path.into() })
 }
 
 /// Reads the public keys. The terms are in the order of their names, so that equal proposals of several admins are equal.
-pub fn read_terms(files: &[TermFile]) -> Result<Vec<HardwareTerm>, AdminError> {
+pub(crate) fn read_terms(files: &[TermFile]) -> Result<Vec<HardwareTerm>, AdminError> {
     let term = |file: &TermFile| -> Result<HardwareTerm, AdminError> {
         Ok(HardwareTerm { name: file.name.clone(), key: hardware_key::read(&file.path)?.to_bytes().to_vec() })
     };

@@ -12,7 +12,7 @@ use crate::output::Output;
 
 /// Recovery holders for a root.
 #[derive(Debug, Args)]
-pub struct NameHolders {
+pub(crate) struct NameHolders {
     /// The holders' cards, as `keymesh holder new` wrote them
     #[arg(required = true, value_name = "CARD")]
     cards: Vec<PathBuf>,

@@ -16,7 +16,7 @@ use crate::output::Output;
 
 /// A recovery of a root.
 #[derive(Debug, Args)]
-pub struct Recover {
+pub(crate) struct Recover {
     /// Submit these answers of recovery holders; to begin, use --to instead
     #[arg(value_name = "ANSWER")]
     answers: Vec<PathBuf>,

@@ -15,7 +15,7 @@ use crate::output::Output;
 /// The root to replace, and by what.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("step").required(true).args(["to", "with", "status", "retire"]))]
-pub struct Replace {
+pub(crate) struct Replace {
     /// The old root, if the tenant has several; see `keymesh root status`
     #[arg(value_name = "ROOT")]
     old: Option<String>,

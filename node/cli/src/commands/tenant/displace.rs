@@ -10,7 +10,7 @@ use crate::output::Output;
 
 /// The node to displace.
 #[derive(Debug, Args)]
-pub struct Displace {
+pub(crate) struct Displace {
     /// Node, by name or id
     #[arg(value_name = "NODE")]
     who: String,

@@ -10,7 +10,7 @@ use crate::input::confirm::Consent;
 use crate::output::Output;
 
 #[derive(Debug, Args)]
-pub struct PostQuantum {
+pub(crate) struct PostQuantum {
     /// Propose to protect the new keys in these keyrings
     #[arg(long, value_name = "KEYRINGS")]
     protect: Option<Keyrings>,

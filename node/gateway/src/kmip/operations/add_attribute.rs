@@ -23,7 +23,7 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
 
 /// Returns the attribute that a client wants to add to an object or to modify. Another object may not have the same
 /// name.
-pub async fn requested_attribute(
+pub(crate) async fn requested_attribute(
     context: &Context<'_>,
     id: ObjectId,
     payload: Structure<'_>,

@@ -60,7 +60,7 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
 }
 
 /// Returns the key for a request to encrypt or decrypt, after checking that it permits this use.
-pub async fn find_key(
+pub(crate) async fn find_key(
     context: &Context<'_>,
     id: ObjectId,
     payload: Structure<'_>,
@@ -129,7 +129,7 @@ fn read_own_iv(payload: Structure<'_>, parameters: Option<Structure<'_>>) -> Res
 }
 
 /// Returns the data of a request, bound to its initialisation vector.
-pub fn read_item(payload: Structure<'_>, iv: &[u8]) -> Result<Item, Failure> {
+pub(crate) fn read_item(payload: Structure<'_>, iv: &[u8]) -> Result<Item, Failure> {
     let data = payload.bytes(tags::DATA)?.ok_or(TtlvError::Invalid(tags::DATA))?;
     let additional = payload.bytes(tags::AUTHENTICATED_ENCRYPTION_ADDITIONAL_DATA)?.unwrap_or_default();
     Ok(Item {

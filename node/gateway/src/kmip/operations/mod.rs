@@ -33,7 +33,7 @@ use super::tags;
 use super::ttlv::{Structure, Value, Writer};
 
 /// The client and the state that the operations of a message share.
-pub struct Context<'c> {
+pub(crate) struct Context<'c> {
     pub store: Store<'c>,
     pub version: Version,
     /// The object that the last operation created or found. Later operations without an id use it (KMIP's ID
@@ -98,7 +98,7 @@ fn permission(operation: Operation) -> Option<ClientOperation> {
 }
 
 /// Returns true if the operation only reads, so its response can be withheld without consequences.
-pub fn only_reads(operation: Operation) -> bool {
+pub(crate) fn only_reads(operation: Operation) -> bool {
     !matches!(permission(operation), Some(ClientOperation::Write | ClientOperation::Destroy))
 }
 

@@ -24,7 +24,7 @@ pub async fn read(store: &Store<'_>, template_attribute: Option<Structure<'_>>) 
 }
 
 /// Reads the attributes in a Template-Attribute or Template.
-pub fn read_all(template: Structure<'_>) -> Result<Attributes, Failure> {
+pub(crate) fn read_all(template: Structure<'_>) -> Result<Attributes, Failure> {
     let mut found = Attributes::default();
     for attribute in template.all(tags::ATTRIBUTE) {
         found.add(read_one(attribute)?)?;

@@ -33,7 +33,7 @@ pub async fn run(context: &mut Context<'_>, payload: Structure<'_>) -> Result<Wr
 }
 
 /// Returns the tag of the structure that contains an object.
-pub fn object_tag(object_type: ObjectType) -> Tag {
+pub(crate) fn object_tag(object_type: ObjectType) -> Tag {
     match object_type {
         ObjectType::Certificate => tags::CERTIFICATE,
         ObjectType::SymmetricKey => tags::SYMMETRIC_KEY,

@@ -25,7 +25,7 @@ const PASSWORD: u32 = 1;
 const ENCRYPT_AND_DECRYPT: i32 = 12;
 
 /// Decodes an object of a list. If its record is lost, it has only its first name and its state.
-pub fn as_listed(object: Arc<Object>) -> Option<Stored> {
+pub(crate) fn as_listed(object: Arc<Object>) -> Option<Stored> {
     if object.gaps.attributes { Some(with_name(object)) } else { Stored::new(object) }
 }
 
@@ -50,7 +50,7 @@ pub async fn recover(store: &Store<'_>, object: Arc<Object>) -> Result<Stored, F
 }
 
 /// Returns an error if the record of an active object is lost, because a search may have missed this object.
-pub fn check_none(objects: &[Arc<Object>]) -> Result<(), Failure> {
+pub(crate) fn check_none(objects: &[Arc<Object>]) -> Result<(), Failure> {
     let is_lost = |object: &&Arc<Object>| object.gaps.attributes && object.state == KeyState::Active;
     let Some(lost) = objects.iter().find(is_lost) else { return Ok(()) };
     let (id, key) = (ObjectId::of(&lost.key), lost.key);

@@ -15,7 +15,7 @@ const EXAMPLE: [&str; 2] =
 const EXAMPLE_SECRET: &str = "jpsQnnGQmL-YBIffH1136cspYG6-0iY7X1fCE9-E9LI";
 
 /// Returns a random number that is not zero.
-pub fn scalar(rng: &mut ChaCha20Rng) -> NonZeroScalar {
+pub(crate) fn scalar(rng: &mut ChaCha20Rng) -> NonZeroScalar {
     let mut bytes = [0; 32];
     loop {
         rng.fill_bytes(&mut bytes);
@@ -26,7 +26,7 @@ pub fn scalar(rng: &mut ChaCha20Rng) -> NonZeroScalar {
 }
 
 /// Verifies a signed text by any key.
-pub fn is_signed_by(signed: &Value, key: Jwk) -> bool {
+pub(crate) fn is_signed_by(signed: &Value, key: Jwk) -> bool {
     let member = |name: &str| signed[name].as_str().expect(name).to_owned();
     let signature = BASE64URL_NOPAD.decode(member("signature").as_bytes()).expect("base64url");
     let signature = Signature::from_slice(&signature).expect("64 bytes");

@@ -25,7 +25,7 @@ pub(super) const HEADER: u64 = 4096;
 /// Bytes of a record around its payload.
 pub(super) const FRAME: usize = 4 + 8 + 32;
 /// The largest payload in bytes.
-pub const MAX_PAYLOAD: usize = 16 * 1024;
+pub(crate) const MAX_PAYLOAD: usize = 16 * 1024;
 /// Offsets of the two marks.
 pub(super) const MARKS: [u64; 2] = [1024, 2048];
 const MARK: usize = 8 + 1 + 8;

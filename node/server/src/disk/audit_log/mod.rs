@@ -27,7 +27,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::frame::MAX_PAYLOAD;
 use self::medium::Opener;
-pub use self::reader::{Record, Records, TornTail};
+pub(crate) use self::reader::TornTail;
+pub use self::reader::{Record, Records};
 use self::writer::{QUIET_BATCHES, Request, Tail, Writer, WriterStatus};
 use super::error::DiskError;
 use super::files;
@@ -68,7 +69,7 @@ pub struct Options {
     /// Identifies the log's owner: 32 bytes that start the chain, such as a hash over mesh id and node id. The log of
     /// another node does not open with them.
     pub log_id: [u8; 32],
-    /// Number of appends that may wait before `try_append` refuses more.
+    /// Number of appends that may wait for the writer. Further callers wait for a place.
     pub queue: usize,
     /// Size in bytes at which the next file is started.
     pub file_limit: u64,
@@ -108,7 +109,7 @@ pub struct Pending {
 
 impl Pending {
     /// Waits until the record is on stable storage.
-    pub async fn durable(self) -> Result<Appended, DiskError> {
+    pub(crate) async fn durable(self) -> Result<Appended, DiskError> {
         self.answer.await.unwrap_or_else(|_| Err(writer_ended(self.dir)))
     }
 
@@ -158,7 +159,7 @@ impl AuditLog {
     /// That saves two switches between threads, which take as long as the write.
     ///
     /// Do not use it for several records at once, because each could get its own sync.
-    pub async fn begin_here(&self, payload: Vec<u8>) -> Result<Pending, DiskError> {
+    pub(crate) async fn begin_here(&self, payload: Vec<u8>) -> Result<Pending, DiskError> {
         let (request, pending) = self.request(payload)?;
         if let Some(request) = self.write_here(request)? {
             self.requests()?.send(request).await.map_err(|_| writer_ended(self.dir.clone()))?;
@@ -189,15 +190,12 @@ impl AuditLog {
         pending.wait()
     }
 
-    /// Queues a record without waiting. Returns [`DiskError::AuditBusy`] if the queue is full.
-    pub fn try_append(&self, payload: Vec<u8>) -> Result<Pending, DiskError> {
-        let (request, pending) = self.request(payload)?;
-        let requests = self.requests()?;
-        requests.try_send(request).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => DiskError::AuditBusy { waiting: requests.max_capacity() },
-            mpsc::error::TrySendError::Closed(_) => writer_ended(self.dir.clone()),
-        })?;
-        Ok(pending)
+    /// Queues a record without waiting for its write.
+    #[cfg(test)]
+    pub(crate) fn enqueue(&self, payload: Vec<u8>) -> Pending {
+        let (request, pending) = self.request(payload).expect("a record within the limit");
+        assert!(self.requests().expect("an open log").blocking_send(request).is_ok(), "the writer runs");
+        pending
     }
 
     /// Returns the last record on stable storage.
@@ -206,12 +204,12 @@ impl AuditLog {
     }
 
     /// Returns the number of syncs since the log was opened. Appends divided by syncs is the average batch size.
-    pub fn syncs(&self) -> u64 {
+    pub(crate) fn syncs(&self) -> u64 {
         self.status().syncs
     }
 
     /// Returns the age of the unfinished write, or zero.
-    pub fn writing_for(&self) -> Duration {
+    pub(crate) fn writing_for(&self) -> Duration {
         self.stopwatch.elapsed()
     }
 
@@ -222,12 +220,12 @@ impl AuditLog {
     }
 
     /// Returns what other programs changed in the log's files, if anything. The log then accepts no more records.
-    pub fn changed(&self) -> Option<String> {
+    pub(crate) fn changed(&self) -> Option<String> {
         self.status().changed.clone()
     }
 
     /// Stops accepting records, because another program changed the files.
-    pub fn stop_accepting(&self, what: String) {
+    pub(crate) fn stop_accepting(&self, what: String) {
         self.status().changed.get_or_insert(what);
     }
 

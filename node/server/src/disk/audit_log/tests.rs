@@ -136,7 +136,7 @@ fn appends_that_wait_together_share_one_sync() {
     let dir = tempfile::tempdir().unwrap();
     let (log, gate) = gated(dir.path(), 1000);
     let closed = gate.closed.lock().unwrap();
-    let pending: Vec<Pending> = (1..=500).map(|seq| log.try_append(payload(seq)).unwrap()).collect();
+    let pending: Vec<Pending> = (1..=500).map(|seq| log.enqueue(payload(seq))).collect();
     drop(closed);
     for (seq, pending) in (1..).zip(pending) {
         assert_eq!(pending.wait().unwrap().seq, seq);
@@ -260,7 +260,7 @@ fn records_that_arrive_while_a_caller_writes_share_the_next_write() {
     while log.writer.try_lock().is_ok() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    let pending: Vec<Pending> = (2..=200).map(|seq| log.try_append(payload(seq)).unwrap()).collect();
+    let pending: Vec<Pending> = (2..=200).map(|seq| log.enqueue(payload(seq))).collect();
     drop(closed);
     assert_eq!(runtime.block_on(first).unwrap().unwrap().seq, 1);
     for (seq, pending) in (2..).zip(pending) {
@@ -276,11 +276,11 @@ fn a_log_is_quiet_only_after_several_records_that_came_alone() {
     let is_quiet = || log.writer.lock().unwrap().is_quiet();
     assert!(is_quiet());
     let closed = gate.closed.lock().unwrap();
-    let first = log.try_append(payload(1)).unwrap();
+    let first = log.enqueue(payload(1));
     while log.writer.try_lock().is_ok() {
         std::thread::sleep(Duration::from_millis(1));
     }
-    let shared: Vec<Pending> = (2..=4).map(|seq| log.try_append(payload(seq)).unwrap()).collect();
+    let shared: Vec<Pending> = (2..=4).map(|seq| log.enqueue(payload(seq))).collect();
     drop(closed);
     first.wait().unwrap();
     for pending in shared {
@@ -291,24 +291,6 @@ fn a_log_is_quiet_only_after_several_records_that_came_alone() {
         log.append_blocking(payload(seq)).unwrap();
     }
     assert!(is_quiet());
-}
-
-#[test]
-fn a_full_queue_refuses_with_a_busy_error() {
-    let dir = tempfile::tempdir().unwrap();
-    let (log, gate) = gated(dir.path(), 4);
-    let closed = gate.closed.lock().unwrap();
-    let before = gate.syncs.load(Ordering::SeqCst);
-    let first = log.try_append(payload(1)).unwrap();
-    // Then the first record has left the queue, and the writer takes no more.
-    while gate.syncs.load(Ordering::SeqCst) == before {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    let waiting: Vec<Pending> = (2..=5).map(|seq| log.try_append(payload(seq)).unwrap()).collect();
-    assert!(matches!(log.try_append(payload(6)), Err(DiskError::AuditBusy { waiting: 4 })));
-    drop(closed);
-    assert_eq!(first.wait().unwrap().seq, 1);
-    assert_eq!(waiting.into_iter().map(|pending| pending.wait().unwrap().seq).max(), Some(5));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use keymesh_wire::ids::BlobHash;
 use super::medium::Medium;
 
 /// The largest ciphertext in a cell, in bytes.
-pub const LARGEST: usize = 512;
+pub(crate) const LARGEST: usize = 512;
 /// Bytes of a unit. One version of a key takes two or three units, including its frame.
 pub(super) const UNIT: usize = 64;
 /// Maximum number of bytes of a cell.

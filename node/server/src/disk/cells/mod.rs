@@ -33,7 +33,7 @@ use super::files;
 use layout::{MAX_CELL, Place, Places, Scanned, UNIT, decode, encode, scan};
 use medium::{Medium, Opener, RealFiles};
 
-pub use layout::LARGEST;
+pub(crate) use layout::LARGEST;
 
 /// Zeros written at a time.
 const BLANK: usize = 64 * 1024;
@@ -45,7 +45,7 @@ pub(super) fn intact(file: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// A directory of files with cells.
 #[derive(Debug)]
-pub struct Cells {
+pub(crate) struct Cells {
     dir: PathBuf,
     opener: Box<dyn Opener>,
     /// Admits one writer at a time. Readers do not wait for it.
@@ -55,7 +55,7 @@ pub struct Cells {
 
 /// An opened directory of cells, with the problems found in it.
 #[derive(Debug)]
-pub struct OpenedCells {
+pub(crate) struct OpenedCells {
     pub cells: Cells,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
@@ -153,7 +153,7 @@ impl Cells {
     }
 
     /// Destroys ciphertexts of one document: overwrites them with zeros and syncs once. Returns how many were here.
-    pub fn erase_all(&self, document: DocumentId, hashes: &[BlobHash]) -> Result<usize, DiskError> {
+    pub(crate) fn erase_all(&self, document: DocumentId, hashes: &[BlobHash]) -> Result<usize, DiskError> {
         let _writing = self.lock();
         let doomed: Vec<(BlobHash, Place)> = match self.write().get_mut(&document) {
             Some(places) => hashes.iter().filter_map(|hash| Some((*hash, places.remove(hash)?))).collect(),
@@ -180,13 +180,6 @@ impl Cells {
             file.write_at(&[0; MAX_CELL][..place.len()], place.offset()).map_err(DiskError::io(path, "overwriting"))?;
         }
         file.sync().map_err(DiskError::io(path, "syncing"))
-    }
-
-    /// Destroys a document's whole file.
-    pub fn erase_document(&self, document: DocumentId) -> Result<(), DiskError> {
-        let _writing = self.lock();
-        self.write().remove(&document);
-        if files::overwrite_and_remove(&self.path(document))? { files::sync_dir(&self.dir) } else { Ok(()) }
     }
 
     /// Returns the documents that have a file here, sorted.

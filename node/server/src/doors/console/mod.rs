@@ -49,8 +49,7 @@ use crate::node::Node;
 use crate::node::console::{Console, SIGN_IN, Visitor};
 use crate::rate::SharedLimit;
 
-pub use self::certificate::ConsoleError;
-pub use self::oidc::ProviderError;
+pub(crate) use self::certificate::ConsoleError;
 
 /// Maximum size of a form, in bytes.
 const MAX_FORM_BYTES: usize = 4096;

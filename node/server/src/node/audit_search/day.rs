@@ -23,9 +23,9 @@ use super::newest::{MAX_LINES, MAX_TIME, is_request, number_of, requests_query};
 use crate::disk::audit_log::index::Index;
 
 /// The length of an hour in milliseconds.
-pub const HOUR: u64 = 3_600_000;
+pub(crate) const HOUR: u64 = 3_600_000;
 /// The number of hours that are counted, including the current one.
-pub const HOURS: u64 = 24;
+pub(crate) const HOURS: u64 = 24;
 /// Number of requests that a tally tells apart. It estimates larger numbers, usually within 10 %.
 const SAMPLES: usize = 256;
 /// An odd factor that spreads consecutive numbers evenly.
@@ -53,7 +53,7 @@ impl Tally {
     }
 
     /// Returns the number of requests.
-    pub fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         let shared = match self.samples.last().filter(|_| self.is_estimate()) {
             Some(largest) => ((SAMPLES as u64 - 1) << 32) / u64::from(*largest).max(1),
             None => self.samples.len() as u64,
@@ -62,7 +62,7 @@ impl Tally {
         self.alone.saturating_add(shared.min(self.shared))
     }
 
-    pub fn is_estimate(&self) -> bool {
+    pub(crate) fn is_estimate(&self) -> bool {
         self.samples.len() >= SAMPLES
     }
 
@@ -99,7 +99,7 @@ pub struct Day {
 
 impl Day {
     /// Returns the number of the first hour of the day that ends now.
-    pub fn first_hour(now: WallTime) -> u64 {
+    pub(crate) fn first_hour(now: WallTime) -> u64 {
         (now.0 / HOUR + 1).saturating_sub(HOURS)
     }
 
@@ -124,7 +124,7 @@ struct Counter {
 
 /// The counts so far, by tenant and by the scopes that their readers see.
 #[derive(Debug, Default)]
-pub struct DayCounters(Mutex<BTreeMap<(TenantId, BTreeSet<Scope>), Counter>>);
+pub(crate) struct DayCounters(Mutex<BTreeMap<(TenantId, BTreeSet<Scope>), Counter>>);
 
 impl DayCounters {
     /// Counts the requests that were recorded since the last call, for a limited time, and returns the whole day.

@@ -125,7 +125,7 @@ pub(super) fn is_request(record: &AuditRecord, tenant: TenantId, readable: &Read
 }
 
 /// Returns the newest requests for a tenant's keys that match the filter and that the reader may see.
-pub fn read_newest(
+pub(crate) fn read_newest(
     index: &mut Index,
     state: &TenantState,
     filter: &RequestFilter,

@@ -20,7 +20,7 @@ impl Search {
 }
 
 /// Returns the tenant's records that this node keeps for other nodes, that match the query, and that the reader may see.
-pub fn read_copies(
+pub(crate) fn read_copies(
     node: NodeId,
     index: &mut Index,
     tenant: TenantId,

@@ -42,27 +42,12 @@ fn record(n: u64) -> AuditRecord {
     record
 }
 
-fn wait(pending: &mut Vec<Pending>) {
-    for appended in pending.drain(..) {
-        appended.wait().expect("appended");
-    }
-}
-
 fn fill(dir: &Path, records: impl Iterator<Item = AuditRecord>) {
     let log = AuditLog::open(dir, &Options { queue: 4096, ..Options::new(ID) }).expect("the log opens");
-    let mut pending = Vec::new();
-    for record in records {
-        loop {
-            match log.try_append(record.to_payload()) {
-                Ok(appended) => {
-                    pending.push(appended);
-                    break;
-                }
-                Err(_) => wait(&mut pending),
-            }
-        }
+    let pending: Vec<Pending> = records.map(|record| log.enqueue(record.to_payload())).collect();
+    for appended in pending {
+        appended.wait().expect("appended");
     }
-    wait(&mut pending);
 }
 
 fn found(index: &Index, tenant: TenantId, query: &AuditQuery) -> Vec<u64> {

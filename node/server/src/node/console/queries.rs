@@ -85,7 +85,7 @@ type Covered = (NodeId, Visitor, Option<Level>);
 
 /// The state of the queries that a node sends and answers.
 #[derive(Debug)]
-pub struct Queries {
+pub(crate) struct Queries {
     expected: Mutex<Expected>,
     rates: SharedLimit<NodeId>,
     turns: Arc<Semaphore>,
@@ -117,7 +117,7 @@ impl Queries {
     }
 
     /// Delivers an answer, if this node sent the query to its sender.
-    pub fn deliver(&self, from: NodeId, id: u64, answer: Result<Answer, Silence>) {
+    pub(crate) fn deliver(&self, from: NodeId, id: u64, answer: Result<Answer, Silence>) {
         if let Some(to) = lock(&self.expected).remove(&(from, id)) {
             // Sending fails only if the page no longer waits.
             let _ = to.send(answer);
@@ -131,12 +131,12 @@ impl Queries {
 
     /// Returns true if a recent record covers a query of this visitor through this node. The tenant's level decides
     /// where queries are recorded, so a record at another level does not count.
-    pub fn is_recorded(&self, from: NodeId, visitor: &Visitor, level: Option<Level>, now: BootTime) -> bool {
+    pub(crate) fn is_recorded(&self, from: NodeId, visitor: &Visitor, level: Option<Level>, now: BootTime) -> bool {
         lock(&self.recorded).get(&(from, visitor.clone(), level)).is_some_and(|at| now.since(*at) < RECORD_INTERVAL)
     }
 
     /// Remembers that a query was recorded.
-    pub fn note_record(&self, from: NodeId, visitor: Visitor, level: Option<Level>, now: BootTime) {
+    pub(crate) fn note_record(&self, from: NodeId, visitor: Visitor, level: Option<Level>, now: BootTime) {
         let mut recorded = lock(&self.recorded);
         recorded.retain(|_, at| now.since(*at) < RECORD_INTERVAL);
         if recorded.len() < MAX_RECORDED {

@@ -31,7 +31,7 @@ const MAX_COUNTS: usize = 5;
 
 /// Requests for keys, the newest first.
 #[derive(Debug, Default)]
-pub struct Releases {
+pub(crate) struct Releases {
     pub lines: Vec<Line>,
     /// The time before which there may be more.
     pub next: Option<WallTime>,
@@ -60,7 +60,7 @@ pub struct Line {
 
 /// The requests from one zone or machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ReleaseCount {
+pub(crate) struct ReleaseCount {
     pub name: String,
     pub released: usize,
     pub refused: usize,
@@ -81,7 +81,7 @@ impl Node {
     ///
     /// # Errors
     /// [`WireError::refused`].
-    pub async fn newest_releases(
+    pub(crate) async fn newest_releases(
         self: &Arc<Self>,
         visitor: &Visitor,
         mut filter: RequestFilter,

@@ -17,7 +17,7 @@ const MAX_IN_ANSWER: (usize, usize) = (400, 1500);
 
 /// The machines that wait for approvals.
 #[derive(Debug, Default)]
-pub struct AllWaiting {
+pub(crate) struct AllWaiting {
     pub machines: Vec<AwaitedEntry>,
     /// True if a node has more than it could send.
     pub has_more: bool,
@@ -29,7 +29,7 @@ pub struct AllWaiting {
 impl Node {
     /// Returns the machines that wait at any node and have not received their key from any, as far as the visitor sees
     /// them.
-    pub async fn all_waiting(self: &Arc<Self>, visitor: &Visitor) -> AllWaiting {
+    pub(crate) async fn all_waiting(self: &Arc<Self>, visitor: &Visitor) -> AllWaiting {
         let unpack = |answer| if let Answer::Waiting(waiting) = answer { Some(waiting) } else { None };
         let (answers, missing) = self.ask_nodes(visitor, &Question::Waiting, unpack).await;
         if missing.get(&self.me) == Some(&Silence::Refused) {

@@ -45,7 +45,7 @@ pub async fn keep(node: Arc<Node>) {
 
 /// Looks up the configured hints while a node is missing, and connects to the nodes there. `roster` is the file in which
 /// this node remembers the voters of the mesh.
-pub async fn follow_hints(node: Arc<Node>, configured: Vec<String>, roster: RosterFile) {
+pub(crate) async fn follow_hints(node: Arc<Node>, configured: Vec<String>, roster: RosterFile) {
     if configured.is_empty() {
         return;
     }

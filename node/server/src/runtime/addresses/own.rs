@@ -20,7 +20,7 @@ const LOOK_UP_INTERVAL: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// [`ConfigError::Unresolved`] if the node has never signed any.
-pub fn reached_at(
+pub(crate) fn reached_at(
     config: &Config,
     kept: &MeshCopy,
     me: &NodeId,

@@ -124,7 +124,7 @@ async fn read_gap(node: &Arc<Node>, in_reach: impl Fn(&Owner) -> Vec<NodeId>) {
 }
 
 /// Handles a keeper's response.
-pub fn on_ack(node: &Node, from: NodeId, kept: &CopyAck) {
+pub(crate) fn on_ack(node: &Node, from: NodeId, kept: &CopyAck) {
     let copied = node.copying.on_ack(from, kept);
     node.metrics.audit_copied.fetch_add(copied as u64, Ordering::Relaxed);
 }

@@ -16,7 +16,7 @@ pub(super) const UNLISTED: &str =
 
 /// A member that gets a key if it has the disk, and the owner is silent.
 #[derive(Debug, Serialize)]
-pub struct Heir {
+pub(crate) struct Heir {
     key: KeyId,
     key_path: String,
     instance: String,

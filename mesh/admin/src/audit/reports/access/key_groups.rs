@@ -50,7 +50,7 @@ impl<'t> KeyGroups<'t> {
     }
 
     /// Returns true if a machine that is refused a key of a group for this reason gets none of the group, except its own.
-    pub fn applies_to_all(&self, refusal: &RefusalReason) -> bool {
+    pub(crate) fn applies_to_all(&self, refusal: &RefusalReason) -> bool {
         match refusal.cause() {
             Reason::Revoked
             | Reason::FleetRevoked

@@ -13,7 +13,7 @@ type Period = (WallTime, Option<WallTime>);
 
 /// The machines, keys and data of a tenant.
 #[derive(Debug, Default)]
-pub struct Holdings {
+pub(crate) struct Holdings {
     pub machines: Vec<Period>,
     pub keys: Vec<Period>,
     /// The sizes of statements and ciphertexts, in bytes, with the times since which they are stored.

@@ -28,7 +28,7 @@ const RACE_SPAN: Millis = Millis::seconds(30);
 
 /// The pending twins that a person supports.
 #[derive(Debug, Default)]
-pub struct PendingTwins {
+pub(crate) struct PendingTwins {
     /// The twins that need the endorsements of other admins.
     pub waiting: BTreeSet<StatementId>,
     /// The person's own twins that should be withdrawn, because they would change nothing or cause a conflict.
@@ -52,7 +52,7 @@ impl Journal {
     }
 
     /// Returns true if a decision about an owner or a fleet has neither a twin nor an agreed successor. The backup's state then stays.
-    pub fn is_dropped(&self, document: &Document, decision: &Decision) -> bool {
+    pub(crate) fn is_dropped(&self, document: &Document, decision: &Decision) -> bool {
         changes_restored_object(document, decision)
             && !self.has_withdrawn(document, decision)
             && self.twins_of(document, decision, &decision.body).is_empty()
@@ -60,7 +60,7 @@ impl Journal {
     }
 
     /// Sorts the twins that the person supports, and that lack endorsements.
-    pub fn pending_twins(&self, document: &Document) -> PendingTwins {
+    pub(crate) fn pending_twins(&self, document: &Document) -> PendingTwins {
         let (graph, mut found) = (document.graph(), PendingTwins::default());
         for decision in self.lost_in(document) {
             let who = decision.signature.author();

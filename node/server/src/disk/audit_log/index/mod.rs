@@ -43,7 +43,7 @@ pub type Describe = fn(&[u8]) -> SearchKeys;
 
 /// A search for records.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct IndexQuery {
+pub(crate) struct IndexQuery {
     /// Records that have all of these terms; all records if empty.
     pub terms: Vec<u64>,
     /// Records that also have at least one of these terms; ignored if empty.
@@ -66,7 +66,7 @@ struct Closed {
 
 /// An index over a whole log.
 #[derive(Debug)]
-pub struct Index {
+pub(crate) struct Index {
     dir: PathBuf,
     log_id: [u8; 32],
     describe: Describe,
@@ -114,7 +114,7 @@ impl Index {
     }
 
     /// Makes the next update read the last file in full, because something in the log was altered.
-    pub fn require_full_read(&mut self) {
+    pub(crate) fn require_full_read(&mut self) {
         self.is_doubtful = true;
     }
 
@@ -232,7 +232,7 @@ impl Index {
     ///
     /// # Errors
     /// As [`Index::find`].
-    pub fn find_newest(
+    pub(crate) fn find_newest(
         &self,
         wanted: &IndexQuery,
         before: u64,

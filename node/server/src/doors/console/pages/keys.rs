@@ -148,8 +148,8 @@ async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
     let filter = selection.clone();
     let wants =
         move |of: &InstanceFacts| filter.wants([&of.instance, &of.zone, &of.image, &of.launched_by].into_iter());
-    let (openers, purposes) = visit.node.openers_with_purposes(&visit.caller(), key, wants).await?;
-    let mut rows = selection.sort(openers.machines.into_iter().zip(purposes).map(opener_row));
+    let openers = visit.node.openers_of(&visit.caller(), key, wants).await?;
+    let mut rows = selection.sort(openers.machines.into_iter().map(opener_row));
     rows.gaps.extend(heirs(state, &key).map(|heirs| format!("New members can become heirs, too: {heirs}.")));
     if openers.has_more {
         rows.gaps.push(format!("Only {} machines were examined. Narrow the filter.", number(MAX_EVALUATED)));
@@ -173,7 +173,7 @@ async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
     }))
 }
 
-pub(super) fn opener_row((Opener { facts, .. }, purpose): (Opener, String)) -> [String; 5] {
+pub(super) fn opener_row(Opener { facts, purpose }: Opener) -> [String; 5] {
     [facts.instance, facts.zone, facts.image, facts.launched_by, purpose]
 }
 

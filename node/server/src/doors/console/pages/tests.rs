@@ -274,11 +274,8 @@ fn machines_can_be_found_and_revoked_ones_are_marked() {
 
 #[test]
 fn other_pages_keep_names_as_text() {
-    let openers = rows(
-        &keys::OPENERS,
-        "",
-        [keys::opener_row((Opener { facts: facts(), is_for_volumes: true }, "volumes".to_owned()))],
-    );
+    let openers =
+        rows(&keys::OPENERS, "", [keys::opener_row(Opener { facts: facts(), purpose: "volumes".to_owned() })]);
     harmless(keys::access_content(WRONG, &KeyId::from_bytes([5; 32]), &openers, true));
     let tenants = TenantPage { tenants: vec![(TenantId::from_bytes([1; 32]), WRONG.into())], next: None };
     let shown = harmless(tenants::content(&tenants, &TenantId::from_bytes([2; 32]), false));
