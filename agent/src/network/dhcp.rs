@@ -3,15 +3,17 @@
 //! A reply is used only if it matches this request's transaction and hardware address, and contains what an address
 //! needs. Parsing never panics and never reads past the message, whatever a network sends.
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-
-use dhcproto::Encodable as _;
-use dhcproto::v4::borrowed::{self, DhcpOptionIterator};
-use dhcproto::v4::{CLIENT_PORT, DhcpOption, Flags, Message, MessageType, Opcode, OptionCode, SERVER_PORT};
 
 /// The hardware address of an Ethernet interface.
 pub(crate) type Mac = [u8; 6];
 
+const CLIENT: u16 = 68;
+const SERVER: u16 = 67;
+const COOKIE: [u8; 4] = [99, 130, 83, 99];
+/// Length of the fixed part of a message, before the options.
+const FIXED_LEN: usize = 236;
 /// The fields for a server's name and a file, which can contain more options.
 const NAME: std::ops::Range<usize> = 44..108;
 const FILE: std::ops::Range<usize> = 108..236;
@@ -23,6 +25,22 @@ const MAX_BYTES: u16 = 1472;
 
 /// The smallest accepted MTU. Every host must accept packets of this size (RFC 791).
 const MIN_MTU: u16 = 576;
+
+mod option {
+    pub(super) const MASK: u8 = 1;
+    pub(super) const ROUTER: u8 = 3;
+    pub(super) const NAME_SERVERS: u8 = 6;
+    pub(super) const MTU: u8 = 26;
+    pub(super) const REQUESTED: u8 = 50;
+    pub(super) const LEASE: u8 = 51;
+    pub(super) const OVERLOAD: u8 = 52;
+    pub(super) const KIND: u8 = 53;
+    pub(super) const SERVER: u8 = 54;
+    pub(super) const WANTED: u8 = 55;
+    pub(super) const MAX_BYTES: u8 = 57;
+    pub(super) const ROUTES: u8 = 121;
+    pub(super) const END: u8 = 255;
+}
 
 /// The type of a server's message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,24 +90,30 @@ pub(crate) fn request_packet(
     waited: u16,
     answer_by: ReplyMode,
 ) -> Vec<u8> {
-    let none = Ipv4Addr::UNSPECIFIED;
-    let mut message = Message::new_with_id(u32::from_be_bytes(transaction), none, none, none, none, &mac);
-    message.set_secs(waited);
+    let mut message = vec![0; FIXED_LEN];
+    // A boot request over Ethernet.
+    message[..3].copy_from_slice(&[1, 1, 6]);
+    message[4..8].copy_from_slice(&transaction);
+    message[8..10].copy_from_slice(&waited.to_be_bytes());
     if answer_by == ReplyMode::Broadcast {
-        message.set_flags(Flags::default().set_broadcast());
+        message[10] = 0x80;
     }
-    let options = message.opts_mut();
-    options.insert(DhcpOption::MessageType(offer.map_or(MessageType::Discover, |_| MessageType::Request)));
+    message[28..34].copy_from_slice(&mac);
+    message.extend(COOKIE);
+    message.extend([option::KIND, 1, if offer.is_some() { 3 } else { 1 }]);
     if let Some(offer) = offer {
-        options.insert(DhcpOption::RequestedIpAddress(offer.address));
-        options.insert(DhcpOption::ServerIdentifier(offer.server));
+        message.extend([option::REQUESTED, 4]);
+        message.extend(offer.address.octets());
+        message.extend([option::SERVER, 4]);
+        message.extend(offer.server.octets());
     }
-    options.insert(DhcpOption::MaxMessageSize(MAX_BYTES));
+    message.extend([option::MAX_BYTES, 2]);
+    message.extend(MAX_BYTES.to_be_bytes());
     // If a client wants both, it must request routes before the router (RFC 3442).
-    use OptionCode::{AddressLeaseTime, ClasslessStaticRoute, DomainNameServer, InterfaceMtu, Router, SubnetMask};
-    let wanted = vec![SubnetMask, ClasslessStaticRoute, Router, InterfaceMtu, AddressLeaseTime, DomainNameServer];
-    options.insert(DhcpOption::ParameterRequestList(wanted));
-    let mut message = message.to_vec().expect("all options are short");
+    let wanted = [option::MASK, option::ROUTES, option::ROUTER, option::MTU, option::LEASE, option::NAME_SERVERS];
+    message.extend([option::WANTED, wanted.len() as u8]);
+    message.extend(wanted);
+    message.push(option::END);
     // Some servers drop messages that are shorter than those of BOOTP.
     message.resize(message.len().max(300), 0);
     packet(&message)
@@ -107,8 +131,8 @@ fn packet(message: &[u8]) -> Vec<u8> {
     let sum: u32 = packet[..20].chunks(2).map(|pair| u32::from(u16::from_be_bytes([pair[0], pair[1]]))).sum();
     let sum = !(((sum & 0xffff) + (sum >> 16)) as u16);
     packet[10..12].copy_from_slice(&sum.to_be_bytes());
-    packet[20..22].copy_from_slice(&CLIENT_PORT.to_be_bytes());
-    packet[22..24].copy_from_slice(&SERVER_PORT.to_be_bytes());
+    packet[20..22].copy_from_slice(&CLIENT.to_be_bytes());
+    packet[22..24].copy_from_slice(&SERVER.to_be_bytes());
     packet[24..26].copy_from_slice(&udp.to_be_bytes());
     // Omit the checksum, which UDP over IPv4 allows.
     packet.extend(message);
@@ -119,55 +143,93 @@ fn packet(message: &[u8]) -> Vec<u8> {
 pub(crate) fn parse_reply(packet: &[u8], mac: Mac, transaction: [u8; 4]) -> Option<(Kind, Lease)> {
     let head = usize::from(packet.first().filter(|first| **first >> 4 == 4)? & 0x0f) * 4;
     let udp = packet.get(head..).filter(|_| packet.get(9) == Some(&17))?;
-    let message = udp.get(8..).filter(|_| udp[2..4] == CLIENT_PORT.to_be_bytes())?;
-    let parsed = borrowed::Message::new(message).ok().filter(|parsed| usize::from(parsed.hlen()) == mac.len())?;
-    if parsed.opcode() != Opcode::BootReply || parsed.xid().to_be_bytes() != transaction || parsed.chaddr() != mac {
+    let message = udp.get(8..).filter(|_| udp[2..4] == CLIENT.to_be_bytes())?;
+    let first = message.get(FIXED_LEN..)?.strip_prefix(&COOKIE)?;
+    if message[0] != 2 || message[4..8] != transaction || message[28..34] != mac {
         return None;
     }
-    let (address, none) = (parsed.yiaddr(), Ipv4Addr::UNSPECIFIED);
-    let (mut kind, mut server, mut router, mut routes) = (None, None, None, Vec::new());
-    let (mut mask, mut mtu, mut name_servers, mut seconds) = (Ipv4Addr::BROADCAST, None, Vec::new(), 3600);
-    for option in DhcpOptionIterator::new(&all_options(&parsed, message)).filter_map(|raw| raw.into_option().ok()) {
-        match option {
-            DhcpOption::MessageType(MessageType::Offer) => kind = Some(Kind::Offer),
-            DhcpOption::MessageType(MessageType::Ack) => kind = Some(Kind::Ack),
-            DhcpOption::MessageType(MessageType::Nak) => kind = Some(Kind::Refusal),
-            DhcpOption::ServerIdentifier(address) => server = Some(address),
-            DhcpOption::SubnetMask(announced) => mask = announced,
-            DhcpOption::Router(routers) => router = routers.first().copied(),
-            DhcpOption::ClasslessStaticRoute(announced) => {
-                routes.extend(announced.into_iter().map(|(to, router)| Route {
-                    to: to.network(),
-                    mask: to.netmask(),
-                    router: Some(router).filter(|router| *router != none),
-                }));
-            }
-            DhcpOption::InterfaceMtu(bytes) if bytes >= MIN_MTU => mtu = Some(bytes),
-            // The resolver uses only three.
-            DhcpOption::DomainNameServer(servers) => name_servers.extend(servers.into_iter().take(3)),
-            DhcpOption::AddressLeaseTime(announced) => seconds = announced,
-            _ => {}
-        }
+    let options = options(message, first);
+    let value = |code: u8| options.get(&code).map(Vec::as_slice).unwrap_or_default();
+    let address = |code: u8| address(value(code));
+    let kind = match value(option::KIND) {
+        [2] => Kind::Offer,
+        [5] => Kind::Ack,
+        [6] => Kind::Refusal,
+        _ => return None,
+    };
+    let own = self::address(&message[16..20])?;
+    let mask = address(option::MASK).unwrap_or(Ipv4Addr::BROADCAST);
+    let mut routes = read_routes(value(option::ROUTES));
+    if routes.is_empty() {
+        let default = |router| Route { to: Ipv4Addr::UNSPECIFIED, mask: Ipv4Addr::UNSPECIFIED, router: Some(router) };
+        routes.extend(address(option::ROUTER).map(default));
     }
-    if routes.is_empty() && router.is_some() {
-        routes.push(Route { to: none, mask: none, router });
-    }
-    let routes = reachable(routes, address, mask);
-    let lease = Lease { address, mask, routes, mtu, name_servers, server: server?, seconds };
-    Some((kind?, lease)).filter(|(kind, _)| *kind == Kind::Refusal || address != none)
+    let mtu = <[u8; 2]>::try_from(value(option::MTU)).ok().map(u16::from_be_bytes);
+    let lease = Lease {
+        address: own,
+        mask,
+        routes: reachable(routes, own, mask),
+        mtu: mtu.filter(|mtu| *mtu >= MIN_MTU),
+        // The resolver uses only three.
+        name_servers: value(option::NAME_SERVERS).chunks(4).filter_map(self::address).take(3).collect(),
+        server: address(option::SERVER)?,
+        seconds: address(option::LEASE).map_or(3600, u32::from),
+    };
+    (kind == Kind::Refusal || !own.is_unspecified()).then_some((kind, lease))
 }
 
-/// Returns the options in all fields of a message. The parts of a long option (RFC 3396) are next to each other, because the library
-/// joins only such parts.
-fn all_options(parsed: &borrowed::Message<'_>, message: &[u8]) -> Vec<u8> {
-    let overload = parsed.opts().find(|option| option.code() == OptionCode::OptionOverload);
-    let overload = overload.and_then(|option| option.data().first().copied()).unwrap_or_default();
-    let further = [(1, FILE), (2, NAME)].into_iter().filter(|(bit, _)| overload & bit != 0);
-    let further = further.flat_map(|(_, field)| DhcpOptionIterator::new(&message[field]));
-    let mut options: Vec<_> = parsed.opts().chain(further).collect();
-    options.sort_by_key(borrowed::DhcpOption::code);
-    let parts = options.iter().flat_map(|option| option.data().chunks(255).map(|part| (option.code(), part)));
-    parts.flat_map(|(code, part)| [&[code.into(), part.len() as u8], part].concat()).collect()
+fn address(bytes: &[u8]) -> Option<Ipv4Addr> {
+    <[u8; 4]>::try_from(bytes.get(..4)?).ok().map(Ipv4Addr::from)
+}
+
+/// Returns the options of a message, whose options field starts with `first`. Long options are split into several parts
+/// (RFC 3396).
+fn options(message: &[u8], first: &[u8]) -> BTreeMap<u8, Vec<u8>> {
+    let mut all: BTreeMap<u8, Vec<u8>> = BTreeMap::new();
+    let mut read = |field| Options(field).for_each(|(code, value)| all.entry(code).or_default().extend(value));
+    read(first);
+    let overload = Options(first).find(|(code, _)| *code == option::OVERLOAD);
+    let overload = overload.and_then(|(_, value)| value.first().copied()).unwrap_or_default();
+    if overload & 1 != 0 {
+        read(&message[FILE]);
+    }
+    if overload & 2 != 0 {
+        read(&message[NAME]);
+    }
+    all
+}
+
+/// Iterates over the options of a field, up to the first truncated one.
+struct Options<'a>(&'a [u8]);
+
+impl<'a> Iterator for Options<'a> {
+    type Item = (u8, &'a [u8]);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        while let [0, rest @ ..] = self.0 {
+            self.0 = rest;
+        }
+        let [code, len, rest @ ..] = self.0 else { return None };
+        let (value, rest) = rest.split_at_checked(usize::from(*len)).filter(|_| *code != option::END)?;
+        self.0 = rest;
+        Some((*code, value))
+    }
+}
+
+/// Parses classless routes, up to the first truncated or invalid one.
+fn read_routes(mut bytes: &[u8]) -> Vec<Route> {
+    let mut routes = Vec::new();
+    while let [bits @ 0..=32, rest @ ..] = bytes {
+        let network = usize::from(*bits).div_ceil(8);
+        let Some((route, rest)) = rest.split_at_checked(network + 4) else { break };
+        let mut to = [0; 4];
+        to[..network].copy_from_slice(&route[..network]);
+        let mask = u32::MAX.checked_shl(32 - u32::from(*bits)).unwrap_or(0);
+        let router = address(&route[network..]).filter(|router| !router.is_unspecified());
+        routes.push(Route { to: (u32::from_be_bytes(to) & mask).into(), mask: mask.into(), router });
+        bytes = rest;
+    }
+    routes
 }
 
 /// Sorts routes so that the kernel accepts them, and adds a route to each router that is outside of the link's
@@ -196,16 +258,14 @@ mod tests {
 
     const MAC: Mac = [2, 0, 0, 0, 0, 7];
     const ID: [u8; 4] = [1, 2, 3, 4];
-    /// Length of the fixed part of a message, before the options.
-    const FIXED_LEN: usize = 236;
 
     fn reply(kind: u8, options: &[u8]) -> Vec<u8> {
         let mut message = vec![0; FIXED_LEN];
-        message[..3].copy_from_slice(&[2, 1, 6]);
+        message[0] = 2;
         message[4..8].copy_from_slice(&ID);
         message[16..20].copy_from_slice(&[10, 0, 2, 15]);
         message[28..34].copy_from_slice(&MAC);
-        message.extend(dhcproto::v4::MAGIC);
+        message.extend(COOKIE);
         message.extend([0, 53, 1, kind, 54, 4, 10, 0, 2, 2]);
         message.extend(options);
         message.push(255);
@@ -247,13 +307,13 @@ mod tests {
         };
         assert_eq!((kind, &lease), (Kind::Offer, &expected));
         let request = request_packet(MAC, ID, Some(&lease), 0, ReplyMode::Broadcast);
-        let wanted = [50, 4, 10, 0, 2, 15, 53, 1, 3, 54, 4, 10, 0, 2, 2];
+        let wanted = [53, 1, 3, 50, 4, 10, 0, 2, 15, 54, 4, 10, 0, 2, 2];
         assert_eq!(request[HEADERS_LEN + FIXED_LEN + 4..][..wanted.len()], wanted);
     }
 
     #[test]
     fn name_servers_reach_only_a_resolver_without_any() {
-        assert_eq!(lease(&[6, 4, 10, 0, 0, 2]).name_servers, [Ipv4Addr::new(10, 0, 0, 2)]);
+        assert_eq!(lease(&[6, 6, 10, 0, 0, 2, 10, 0]).name_servers, [Ipv4Addr::new(10, 0, 0, 2)]);
         let folder = tempfile::tempdir().expect("a folder");
         let (used, resolver) = (folder.path().join("used"), folder.path().join("resolv.conf"));
         std::os::unix::fs::symlink("/nowhere/stub-resolv.conf", &resolver).expect("a link");
@@ -309,7 +369,7 @@ mod tests {
 
     #[test]
     fn joins_split_options_and_reads_the_other_fields() {
-        let parts = [121, 3, 24, 10, 9, 26, 0, 121, 5, 0, 10, 0, 2, 1];
+        let parts = [121, 3, 24, 10, 9, 121, 5, 0, 10, 0, 2, 1];
         assert_eq!(format_routes(&lease(&parts))[1..], ["10.9.0.0/24 via 10.0.2.1"]);
         let mut packet = reply(5, &[52, 1, 3]);
         packet[HEADERS_LEN + FILE.start..][..4].copy_from_slice(&[26, 2, 5, 120]);

@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use keymesh_advisor::conditions::rules::older_level;
 use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Enrolment;
 use keymesh_wire::body::{Body, CommitteeSpec, EvidenceKind, keyring_id};
-use keymesh_wire::ids::{NodeId, PrincipalId};
+use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
 use keymesh_wire::printable::shell_word;
+use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::{LEVEL, Level};
 use serde::Serialize;
 
@@ -95,15 +97,27 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
             sent.outcome(format!("{name} uses the rules of this version now"))
         } else if waits {
             sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Agreed);
-            let text =
-                format!("{name} is still at level {level}: enough admins agreed, but its voters have not raised it");
-            let way_forward = way_forward(env, &sent.held.document, &names);
+            let [text, way_forward] = not_raised(env, &sent.held.document, &names);
             ChangeOutcome::with_own_status(sent.report(), text).notes([way_forward]).bad_if(true)
         } else {
             sent.outcome(format!("proposed the rules of this version for {name}, which is at level {level}"))
         };
         Ok(outcome.notes(effects).facts(Upgraded { level }))
     }))
+}
+
+/// Returns true if endorsing this proposal raises a document from an earlier version. A new mesh adopts its rules in the same way,
+/// but gets them only with its first nodes.
+pub(crate) fn is_rise(document: &Document, proposal: &StatementId) -> bool {
+    let is_old = document.tenant().is_some() && document.blocks().level() < LEVEL || older_level(document).is_some();
+    is_old && matches!(document.graph().get(proposal).and_then(CheckedStatement::body), Some(Body::AdoptLevel(LEVEL)))
+}
+
+/// Says that a rise was agreed in vain, and what to do.
+pub(crate) fn not_raised(env: &Env, document: &Document, names: &Names) -> [String; 2] {
+    let (name, level) = (name_of(document), document.blocks().level());
+    let text = format!("{name} is still at level {level}: enough admins agreed, but its voters have not raised it");
+    [text, way_forward(env, document, names)]
 }
 
 /// Says why the voters have not raised a document, and what to do. It then rises without a further decision.
@@ -116,12 +130,12 @@ fn way_forward(env: &Env, document: &Document, names: &Names) -> String {
     };
     let Some(voters) = document.voters().into_iter().find(is_stuck) else {
         return "Enough voters answer. Those that run 0.5.0 wait for all other nodes, and for `final_after_ms` in node.toml, so \
-                upgrade them. `keymesh status` shows other problems. Then repeat this command"
+                upgrade them. `keymesh status` shows other problems, and whether the level has risen"
             .to_owned();
     };
     let running = names.sorted(voters.members.iter().filter(|node| is_running(node)));
     let silent = names.sorted(voters.members.iter().filter(|node| !is_running(node) && !lost.contains(node)));
-    let start = format!("Too few voters answer. Start {}, and repeat this command", list_words(&silent));
+    let start = format!("Too few voters answer. Start {}; the level then rises by itself", list_words(&silent));
     let silent = silent.join(" ");
     let remedy = match document.tenant().map(|tenant| format!("keymesh --tenant {}", shell_word(&tenant.name))) {
         Some(keymesh) if voters.threshold > 0 && running.len() >= voters.threshold.into() => format!(
@@ -143,7 +157,8 @@ pub fn effects(document: &Document, names: &Names) -> Vec<String> {
     effects_up_to(Rule::RESTORES_RETURN_TO_THE_BACKUP.level(), document, names)
 }
 
-fn effects_up_to(new: Level, document: &Document, names: &Names) -> Vec<String> {
+/// Returns the consequences of a rise to this level.
+pub(crate) fn effects_up_to(new: Level, document: &Document, names: &Names) -> Vec<String> {
     let rule = Rule::NEW_AGENTS_NEED_ENDORSEMENTS;
     let is_guarded =
         document.tenant().is_some_and(|tenant| tenant.endorsements > 1 && !tenant.has(rule) && new >= rule.level());
@@ -210,7 +225,7 @@ fn ending_roles(document: &Document, names: &Names) -> Option<String> {
 }
 
 /// Waits until the nodes have raised the document, and returns its level.
-fn raised_level(env: &Env, held: &mut FetchedDocument) -> Level {
+pub(crate) fn raised_level(env: &Env, held: &mut FetchedDocument) -> Level {
     let until = env.platform.instant() + RAISE_TIMEOUT;
     while held.document.blocks().level() < LEVEL && env.platform.instant() < until {
         env.platform.sleep(Duration::from_millis(200));

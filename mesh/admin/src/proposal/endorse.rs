@@ -12,6 +12,7 @@ use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, EvidenceKind};
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::LEVEL;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -38,7 +39,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
 use crate::warning::WarningKind;
-use crate::{disk, impact, lift};
+use crate::{disk, impact, lift, upgrade};
 
 /// A proposal to endorse, with the details that were shown.
 type Endorsed = (StatementId, Map<String, Value>);
@@ -59,6 +60,7 @@ fn endorse_in_documents(
     let places = Places::read(env)?;
     let targets = targets(&places, texts, &me)?;
     let (mesh, mut acts, mut warnings) = (places.mesh().clone(), Vec::new(), BTreeMap::new());
+    let mut rises = BTreeMap::new();
     for place in places.read {
         let chosen = place.proposals().map(|one| one.support).filter(|pending| targets.contains(&pending.statement));
         chosen.into_iter().try_for_each(|chosen| ensure_intended(chosen, place.admins(), &place.names, by, &me))?;
@@ -79,6 +81,9 @@ fn endorse_in_documents(
             let mut details =
                 with_source(GatheredDetails::among(&fates, id, Some(&mesh), &place.names).finish_at(env.now()), body);
             details.lines.extend(body.and_then(impact::permanent_effect).map(str::to_owned));
+            if upgrade::is_rise(document, id) {
+                rises.insert(*id, place.names.clone());
+            }
             warnings.insert(*id, std::mem::take(&mut details.warnings));
             announce(env, seen, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
             (*id, details.json)
@@ -112,6 +117,9 @@ fn endorse_in_documents(
             for warning in warnings[target].iter().filter(|warning| warning.needs_consent()) {
                 notes.push(printable(&format!("WARNING: {}: {warning}", short(target))));
             }
+            if let Some(names) = rises.get(target) {
+                notes.extend(upgrade::effects_up_to(LEVEL, &changes.held.document, names));
+            }
             let unneeded = match body {
                 Some(Body::AddClient(new)) => Some(gateways::unneeded(changes.held.tenant(), new)),
                 _ => None,
@@ -130,13 +138,23 @@ fn endorse_in_documents(
     notes.extend(refusals.values().map(|error| format!("WARNING: {error}")));
     let refused = refusals.into_keys().collect();
     let planned: Vec<PlannedChange> = acts.iter().flat_map(|(changes, _)| PlannedChange::all(env, changes)).collect();
-    Ok(Draft::with(acts).changes(planned).warn([losses, notes.clone()].concat()).then(|env, acts| {
-        let mut report = EndorsementReport { places: Vec::new(), notes, refused };
+    Ok(Draft::with(acts).changes(planned).warn([losses, notes.clone()].concat()).then(move |env, acts| {
+        let mut report = EndorsementReport { notes, refused, ..EndorsementReport::default() };
         for (changes, mine) in acts {
             // The first nodes of a new mesh learn of each other only from this command.
             let is_mesh = changes.held.document.mesh().is_some();
-            let sent = if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
-            report.places.push(PlaceEndorsements::of(name_of(&sent.held.document), &sent, mine));
+            let mut sent =
+                if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
+            let mut place = PlaceEndorsements::of(name_of(&sent.held.document), &sent, mine);
+            for one in place.endorsed.iter_mut().filter(|one| one.effective) {
+                if let Some(names) = rises.get(&one.statement)
+                    && upgrade::raised_level(env, &mut sent.held) < LEVEL
+                {
+                    (one.effective, one.status, report.has_failed_rise) = (false, StatementStatus::Agreed, true);
+                    report.notes.extend(upgrade::not_raised(env, &sent.held.document, names));
+                }
+            }
+            report.places.push(place);
         }
         Ok(report)
     }))
@@ -163,7 +181,7 @@ fn endorse_chosen(
 }
 
 /// Returns `None` if the document is needed: to show what is lost, for the journal of denials, for the past of an admin, a fleet or an
-/// owner, for a replaced policy, a reshare or a placement, or because a proposal or its author has changed since it was listed.
+/// owner, for a replaced policy, a reshare, a placement or a rise, or because a proposal or its author has changed since it was listed.
 fn endorse_routine(
     env: &Env,
     listed: &[&PendingProposal],
@@ -186,7 +204,11 @@ fn endorse_routine(
                         && !replay::has_background(body)
                         && !matches!(
                             body,
-                            Body::SetFleet(_) | Body::SetOwner(_) | Body::ReshareRoot(_) | Body::PlaceNode(_)
+                            Body::SetFleet(_)
+                                | Body::SetOwner(_)
+                                | Body::ReshareRoot(_)
+                                | Body::PlaceNode(_)
+                                | Body::AdoptLevel(_)
                         )
                 }) && one.pending.lost_right(part.tenant().admins()).is_none()
                     && !one.pending.persons.contains(&me)
@@ -367,6 +389,8 @@ pub struct EndorsementReport {
     notes: Vec<String>,
     /// The outdated proposals, which were not endorsed.
     refused: Vec<StatementId>,
+    /// True if enough admins agreed on a rise, but the level has not risen.
+    has_failed_rise: bool,
 }
 
 /// Serialises the lists of all places as one. `accepted_by` is absent if there was nothing to endorse.
@@ -391,7 +415,9 @@ impl Serialize for EndorsementReport {
 
 impl Render for EndorsementReport {
     fn is_bad(&self) -> bool {
-        !self.refused.is_empty() || self.places.iter().flat_map(|place| &place.endorsed).any(|one| one.closed.is_some())
+        self.has_failed_rise
+            || !self.refused.is_empty()
+            || self.places.iter().flat_map(|place| &place.endorsed).any(|one| one.closed.is_some())
     }
 
     fn text(&self, _: &View) -> String {

@@ -15,7 +15,13 @@ use crate::error::AdminError;
 pub(super) fn check(held: &impl BaseState, body: &Body) -> Result<(), AdminError> {
     let Some(mesh) = held.whole_document().filter(|document| document.mesh().is_some()) else {
         let tenant = held.tenant();
-        return if passes(tenant.level().unwrap_or(FIRST_LEVEL), body) { Ok(()) } else { Err(needs_upgrade(tenant)) };
+        return match passes(tenant.level().unwrap_or(FIRST_LEVEL), body) {
+            true => Ok(()),
+            false if matches!(body, Body::Halt(_)) => {
+                Err(needs_upgrade(tenant).hint("`keymesh machine revoke` and `keymesh key suspend` work at once"))
+            }
+            false => Err(needs_upgrade(tenant)),
+        };
     };
     // A new mesh gets its level with the first block, for which it needs nodes.
     let level = mesh.blocks().level();
@@ -44,11 +50,13 @@ fn passes(level: Level, body: &Body) -> bool {
     level >= BASE_LEVEL || level >= needed_level(body) && cannot_wait(body)
 }
 
-/// Returns true for denials, for what keeps machines booting, and for what a rise may need first.
+/// Returns true for denials and what undoes them, for what keeps machines booting, and for what a rise may need first.
 fn cannot_wait(body: &Body) -> bool {
     match body {
         Body::SetKeyState(new) => !matches!(new.state, KeyState::Active | KeyState::Destroyed),
         Body::Endorse(_) | Body::Withdraw(_) | Body::Approve(_) | Body::AdoptLevel(_) => true,
+        // A destruction has a deadline, and a mistaken denial is an outage.
+        Body::Lift(_) | Body::Resume(_) | Body::LiftSuspension(_) => true,
         // The voters of a rise may have to be replaced first.
         Body::AdmitNode(_) | Body::PlaceNode(_) | Body::NameVoters(_) | Body::DeclareLost(_) => true,
         Body::RefreshShares(_) | Body::ReshareRoot(_) | Body::SendSetShares(_) | Body::DealForRecovery(_) => true,
@@ -81,9 +89,9 @@ mod tests {
             state(KeyState::Suspended),
             Body::DeclareLost(vec![who("n3")]),
             Body::AdoptLevel(BASE_LEVEL),
+            Body::Lift(Vec::new()),
         ];
-        let others =
-            [state(KeyState::Active), state(KeyState::Destroyed), Body::SetEndorsements(1), Body::Lift(Vec::new())];
+        let others = [state(KeyState::Active), state(KeyState::Destroyed), Body::SetEndorsements(1)];
         for level in (FIRST_LEVEL.0..BASE_LEVEL.0).map(Level) {
             assert!(urgent.iter().all(|body| passes(level, body)), "{level}");
             assert!(!others.iter().any(|body| passes(level, body)), "{level}");

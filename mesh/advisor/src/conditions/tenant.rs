@@ -144,9 +144,9 @@ pub(super) fn unfinished_epochs(tenant: &TenantState, around: &Surroundings) -> 
     (!lacking.is_empty()).then(|| around.name_all(lacking))
 }
 
-/// The tenant has final rights, but its admins have not adopted the newest rules.
+/// The tenant does not have the newest rules. Without a level, it has those of the first release.
 pub(super) fn older_rules(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    tenant.level.is_some_and(|level| level < LEVEL).then(String::new)
+    tenant.level.is_none_or(|level| level < LEVEL).then(String::new)
 }
 
 /// Lost custodians have undone epochs or enrolments, which an upgrade repairs.

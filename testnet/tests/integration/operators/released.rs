@@ -243,11 +243,16 @@ fn a_tenant_of_the_first_release_rises_after_it_has_lost_a_custodian() {
     stored.0.wait_connected().expect("connected nodes");
     stored.0.lose_node(2);
     stored.user("ann").json(["tenant", "displace", "n3"]).expect("displaced");
-    stored.user("ann").json(["tenant", "upgrade", "acme"]).expect("proposed");
-    let stuck = stored.user("bob").run(["tenant", "upgrade", "acme"]).expect("it runs");
-    let said = stuck.printed().value;
-    assert_eq!((stuck.status, &said["level"]), (Some(1), &2.into()), "{said}");
+    let status = stored.user("ann").run(["status"]).expect("it runs").printed().value;
+    assert!(status.to_string().contains("older-rules"), "{status}");
+    let proposed = stored.user("ann").json(["tenant", "upgrade", "acme"]).expect("proposed");
+    let proposal = proposed.text("/statements/0/statement").expect("a proposal");
+    let approved = stored.user("bob").run(["approve", &proposal]).expect("it runs");
+    let said = approved.printed().value;
+    assert_eq!((approved.status, &said["endorsed"][0]["effective"]), (Some(1), &false.into()), "{said}");
     assert!(said["notes"].to_string().contains("root reshare --lost n3 --to '2 of n1 n2'"), "{said}");
+    let stuck = stored.user("bob").run(["tenant", "upgrade", "acme"]).expect("it runs");
+    assert_eq!((stuck.status, &stuck.printed().value["level"]), (Some(1), &2.into()));
     for admin in ["ann", "bob", "ann"] {
         let reshared =
             stored.user(admin).run(["root", "reshare", "--lost", "n3", "--to", "2 of n1 n2"]).expect("it runs");
