@@ -80,6 +80,10 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
         let what = format!("{name} cannot rise while these nodes run an earlier version: {}", list_words(&older));
         return Err(AdminError::usage(what).hint("upgrade them to 0.5.0, and then to this version"));
     }
+    if document.authority().adopted_level() >= LEVEL {
+        let names = names.clone();
+        return Ok(Draft::with(changes.held).then(move |env, held| Ok(await_rise(env, held, &names))));
+    }
     let effects = effects_up_to(LEVEL, document, names);
     let impact = [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat();
     changes.add(env, &Body::AdoptLevel(LEVEL))?;
@@ -104,6 +108,19 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
         };
         Ok(outcome.notes(effects).facts(Upgraded { level }))
     }))
+}
+
+/// Reports a rise on which the admins have already agreed, so that a repeated command proposes no second one.
+fn await_rise(env: &Env, mut held: FetchedDocument, names: &Names) -> ChangeOutcome {
+    let level = raised_level(env, &mut held);
+    let outcome = if level >= LEVEL {
+        let text = format!("{} uses the rules of this version now", name_of(&held.document));
+        ChangeOutcome::with_own_status(SentReport::default(), text)
+    } else {
+        let [text, way_forward] = not_raised(env, &held.document, names);
+        ChangeOutcome::with_own_status(SentReport::default(), text).notes([way_forward]).bad_if(true)
+    };
+    outcome.facts(Upgraded { level })
 }
 
 /// Returns true if endorsing this proposal raises a document from an earlier version. A new mesh adopts its rules in the same way,
