@@ -29,7 +29,18 @@ pub const GUESSES: Guesses = Guesses {
         ("volume resize", "volume grow"),
         ("volume restore, volume recover", "volume header restore --help"),
     ],
-    destructive: &["format", "forget", "encrypt-root", "close", "suspend", "remove", "restore", "rotate", "unload"],
+    destructive: &[
+        "format",
+        "forget",
+        "encrypt-root",
+        "close",
+        "suspend",
+        "remove",
+        "restore",
+        "rotate",
+        "reencrypt",
+        "unload",
+    ],
 };
 
 /// The examples of each command, without the name of the program and the command.
@@ -46,6 +57,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("disk forget", &["/srv/data"]),
     ("identity new", &[""]),
     ("identity keep", &["/dev/disk/by-partlabel/keymesh-key"]),
+    ("identity seal", &["    # prints the command for admins; then repeat it"]),
     ("identity show", &[""]),
     ("identity tpm", &["> rack-8.tpm"]),
     (
@@ -59,10 +71,11 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("key get", &["db-1 --out-fd 1 | program-that-reads-a-key", "payments/disks/db-1 --to-keyring db"]),
     ("key load", &["db-1 db --user postgres --limit 1h"]),
     ("key unload", &["db --user postgres"]),
-    ("volume format", &["--file /dev/disk/by-id/virtio-data --key db-1", "--file data.img --size 1G --key db-1"]),
+    ("volume format", &["--file /dev/disk/by-id/virtio-data", "--file data.img --size 1G --key db-1"]),
     ("volume adopt", &["--file /dev/disk/by-id/virtio-data --key db-1"]),
-    ("volume encrypt-root", &["--key db-1", "--undo    # before the restart"]),
+    ("volume encrypt-root", &["", "--key db-1", "--undo    # before the restart"]),
     ("volume rotate", &["--file /dev/disk/by-id/virtio-data    # after `keymesh key rotate`"]),
+    ("volume reencrypt", &["--file /dev/disk/by-id/virtio-data --key-file recovery.txt"]),
     ("volume recovery", &["--file /dev/disk/by-id/virtio-data --save recovery.txt"]),
     ("volume header store", &["--file /dev/disk/by-id/virtio-data"]),
     ("volume header restore", &["--file /dev/disk/by-id/virtio-data --key db-1"]),

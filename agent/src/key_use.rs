@@ -78,6 +78,11 @@ pub fn install(
     slots.install(by, got.key(), fields)
 }
 
+/// Adds the key slot for the bytes of a key whose text opens the volume, as after a new encryption.
+pub fn reinstall(slots: &KeySlotEditor<'_>, got: &CheckedKey<Opening>, fields: TokenFields) -> Result<(), VolumeError> {
+    slots.install(&(&crate::passphrase::Passphrase::of(got.key())).into(), got.key(), fields)
+}
+
 /// Seals the recovery passphrase for the plan that encrypts a root.
 pub fn seal_for_plan(got: &CheckedKey<NewSlot>, uuid: &str, passphrase: &Passphrase) -> Sealed {
     Sealed::new(got.key(), uuid, passphrase)

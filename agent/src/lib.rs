@@ -8,7 +8,8 @@
 //! [`access`] acts on open volumes when their access ends, and [`keyring`] gives keys to services. [`device`] and
 //! [`space`] check a disk before it is formatted, and [`machine_key`] whether this machine may use the agent's key.
 //! [`systemd`] controls the units that open and mount volumes.
-//! [`confidential`] gets the quotes that the processor of a confidential machine adds to each request.
+//! [`confidential`] gets the quotes that the processor of a confidential machine adds to each request, and [`proof`]
+//! the evidence that a fleet's member adds.
 //! Each command is a file in `agent/src/commands/`, and `agent/boot/` has the files for the initramfs.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests of volumes make up their keys"))]
@@ -34,6 +35,7 @@ pub mod network;
 mod packages;
 pub mod passphrase;
 pub mod prompts;
+pub mod proof;
 pub mod shell;
 pub mod space;
 pub mod systemd;

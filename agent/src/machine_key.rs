@@ -2,14 +2,16 @@
 //!
 //! A copy of the machine's disk contains the key, too. Every request for a data key therefore gets the agent's key from
 //! [`MachineKey::for_requests`], which checks that first ([`clone_check`]). `clippy.toml` forbids the other modules to
-//! load it.
+//! load it. That key also proves the instance of a fleet's member ([`crate::proof`]).
+//!
+//! While a machine changes to a sealed key, it has a second file. It uses that key once admins have bound it.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keymesh_access::{NodePool, NodePoolError};
+use keymesh_access::{Agent, Known, NodePool, NodePoolError};
 use keymesh_client::keyfile::{self, KeyFileError, KeyKind};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
@@ -18,6 +20,7 @@ use crate::confidential::{Confidential, LocalProcessor};
 use crate::metadata::{self, Metadata, MetadataError};
 use crate::prompts::clone_check;
 use crate::prompts::release::Delay;
+use crate::proof::{CloudProver, ProofFile};
 
 /// Timeout of the metadata service, whose response decides whether a key is requested.
 const EVIDENCE_WAIT: Duration = Duration::from_secs(3);
@@ -34,6 +37,13 @@ pub struct MachineKey {
     file: PathBuf,
     metadata: SocketAddr,
     identity: Arc<Identity>,
+    next: Option<Arc<Identity>>,
+    prover: CloudProver,
+}
+
+/// Returns the file of the key that replaces the one at `identity`.
+pub fn next_file(identity: &Path) -> PathBuf {
+    identity.with_extension("next")
 }
 
 impl MachineKey {
@@ -52,7 +62,41 @@ impl MachineKey {
         if let Some(settings) = confidential.cloned() {
             identity = identity.with_processor(Arc::new(LocalProcessor { settings, metadata }));
         }
-        Ok(Self { file: file.to_owned(), metadata, identity: Arc::new(identity) })
+        // A TPM that fails must not stop a machine whose old key still works.
+        let next = keyfile::load(&next_file(file), KeyKind::Agent).ok().map(Arc::new);
+        let prover = CloudProver { file: ProofFile::beside(file), metadata, agent: identity.principal() };
+        Ok(Self { file: file.to_owned(), metadata, identity: Arc::new(identity), next, prover })
+    }
+
+    /// Takes the way to the cloud's evidence from the file next to the `original`, of which this key is a copy.
+    pub fn copied_from(self, original: &Path) -> Self {
+        Self { prover: CloudProver { file: ProofFile::beside(original), ..self.prover }, ..self }
+    }
+
+    /// Returns the key that replaces this one.
+    pub fn next(&self) -> Option<&Arc<Identity>> {
+        self.next.as_ref()
+    }
+
+    /// Returns true if enough nodes confirm that admins have bound the next key.
+    ///
+    /// # Errors
+    /// [`NodePoolError`].
+    pub fn is_next_bound(&self, pool: &NodePool, tenant: TenantId, known: &Known) -> Result<bool, NodePoolError> {
+        self.next.clone().map_or(Ok(false), |next| Agent::new(pool.clone(), next).is_enrolled(tenant, known))
+    }
+
+    /// Returns the key with a member's proofs, but without the check for a copy.
+    pub fn with_proofs(&self) -> Arc<Identity> {
+        Arc::new(self.identity.with_prover(Arc::new(self.prover.clone())))
+    }
+
+    /// Gets the evidence for a member's proofs, unless it is there. Returns the reason if that fails.
+    pub fn missing_proof(&self) -> Option<String> {
+        self.prover
+            .prepare()
+            .err()
+            .map(|why| format!("this machine cannot prove that it is the enrolled instance: {why}"))
     }
 
     /// Returns the key for requests that return no data keys: enrolments and renewals.
@@ -69,9 +113,18 @@ impl MachineKey {
     /// # Errors
     /// The reason why there is no key.
     pub fn for_requests(&self, pool: &NodePool, tenant: TenantId) -> Result<Arc<Identity>, CheckError> {
+        let bound = self.is_next_bound(pool, tenant, &Known::default()).map_err(CheckError::Nodes)?;
+        let identity = self.next.clone().filter(|_| bound).unwrap_or_else(|| self.with_proofs());
+        self.refuse_copy(pool, tenant, &identity)?;
+        // The cloud may be slow, and each request to a node has a time limit.
+        let _ = self.prover.prepare();
+        Ok(identity)
+    }
+
+    fn refuse_copy(&self, pool: &NodePool, tenant: TenantId, identity: &Arc<Identity>) -> Result<(), CheckError> {
         // Only a cloud can report another machine, so others need not wait for its service.
         if !clone_check::instance(&self.file).is_some_and(|instance| metadata::identifies(&instance)) {
-            return Ok(self.identity.clone());
+            return Ok(());
         }
         let ask = |within| Metadata::connect(self.metadata, within).and_then(|cloud| Ok((cloud.instance()?, cloud)));
         let mut answer = ask(EVIDENCE_WAIT);
@@ -87,12 +140,12 @@ impl MachineKey {
             Ok(answer) => answer,
             Err(error) => {
                 eprintln!("warning: did not check whether this disk is a copy on another machine: {error}");
-                return Ok(self.identity.clone());
+                return Ok(());
             }
         };
         let original = clone_check::original(&self.file, &here);
-        let copied = original.and_then(|original| clone_check::report(pool, &self.identity, tenant, &cloud, &original));
-        copied.map_or_else(|| Ok(self.identity.clone()), |delay| Err(CheckError::Copy(delay)))
+        let copied = original.and_then(|original| clone_check::report(pool, identity, tenant, &cloud, &original));
+        copied.map_or(Ok(()), |delay| Err(CheckError::Copy(delay)))
     }
 }
 

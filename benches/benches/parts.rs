@@ -10,7 +10,7 @@ use keymesh_client::system::{randomness, wall};
 use keymesh_custody::epochs::{Change, Deal, EpochSecret, deal, redistribute, take};
 use keymesh_custody::{BoundPartial, Capsule, Ristretto, combine, open_partial, seal};
 use keymesh_mesh::cold_store::Ciphertexts;
-use keymesh_mesh::policy::{Action, Policy, PolicyRequest, ScopeHeads, Subject, Target, evaluate_prepared};
+use keymesh_mesh::policy::{Action, Permits, Policy, PolicyRequest, ScopeHeads, Subject, Target, evaluate_prepared};
 use keymesh_mesh::release::{Decision, Recorded, decide};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::view::TenantView;
@@ -63,10 +63,11 @@ fn policy(c: &mut Criterion) {
         receipt: true,
         client: None,
         is_owner: false,
+        is_reserved: false,
     });
     let subject = Subject::new(&fixture.facts);
     c.bench_function("policy/evaluate 5 policies", |b| {
-        b.iter(|| evaluate_prepared(black_box(&scopes), Action::Release, &subject, &target));
+        b.iter(|| evaluate_prepared(black_box(&scopes), Action::Release, &subject, &target, Permits::All));
     });
 }
 

@@ -127,7 +127,8 @@ impl Fleet {
         let pool = NodePool { times, ..NodePool::new(*mesh, net.nodes.iter().map(|node| node.door())) };
         let machine = |number: usize| {
             let identity = Arc::new(Identity::generate(&mut system::randomness()));
-            let application = Application { fleet: "web".into(), nonce: Nonce::from_bytes(system::random_bytes()) };
+            let application =
+                Application { fleet: "web".into(), nonce: Nonce::from_bytes(system::random_bytes()), promise: None };
             let audience = Challenge::of_fleet(tenant, &application, &identity.principal()).audience();
             let token = cloud.google_token(Account::Gcp.id()[1], &number.to_string(), &audience);
             let evidence = Evidence::Pieces(vec![Piece::new(EvidenceKind::GcpIdentityToken, [token.into_bytes()])]);

@@ -10,6 +10,7 @@
 //! - One `forbid` that applies denies, in any head of any scope.
 //! - An error while evaluating any policy denies. Cedar alone would skip that policy, and with it a possible `forbid`.
 //! - A scope permits only if each of its heads permits. One permitting scope is enough.
+//! - For a key that is reserved for another machine, only permits with the annotation `@shared` count.
 //!
 //! Permits see only facts that were signed with the necessary authority. Facts that a single admin can change, such as
 //! the name of a key, are in `context.claimed`, which does not exist for permits. They are validated against a schema
@@ -46,8 +47,8 @@ use keymesh_wire::right::AccessTerms;
 pub use error::{PolicyError, locate};
 pub use evaluation::{Answer, CedarRequest, Permit};
 pub(crate) use request::RequestFacts;
-pub use request::{Action, PolicyRequest, Subject, Target};
-pub use text::Policy;
+pub use request::{Action, Permits, PolicyRequest, Subject, Target};
+pub use text::{Policy, SHARED};
 
 /// The policies in effect at one scope.
 #[derive(Debug, Clone, Copy)]
@@ -77,27 +78,38 @@ pub struct Verdict {
 /// Evaluates a single request. For repeated requests of the same agents and keys, keep [`Subject`] and [`Target`] and
 /// call [`evaluate_prepared`].
 pub fn evaluate(scopes: &[ScopeHeads<'_>], request: &PolicyRequest<'_>) -> Verdict {
-    evaluate_prepared(scopes, request.action, &request.subject(), &request.target())
+    evaluate_prepared(scopes, request.action, &request.subject(), &request.target(), request.permits())
 }
 
 /// Returns whether `subject` may do `action` to `target`. `scopes` must contain the heads of every scope that encloses
 /// the target.
 ///
 /// The result depends only on the arguments, and not on the order of scopes or heads.
-pub fn evaluate_prepared(scopes: &[ScopeHeads<'_>], action: Action, subject: &Subject, target: &Target) -> Verdict {
+pub fn evaluate_prepared(
+    scopes: &[ScopeHeads<'_>],
+    action: Action,
+    subject: &Subject,
+    target: &Target,
+    permits: Permits,
+) -> Verdict {
     let request = CedarRequest::new(action, subject, target);
     let mut denials = Denials::default();
     let mut permitting: Vec<(StatementId, Permit<'_>)> = Vec::new();
     let mut without_permit: Vec<StatementId> = Vec::new();
+    let mut unmarked: BTreeSet<(StatementId, &str)> = BTreeSet::new();
 
     for scope in scopes {
         let mut in_this_scope = Vec::with_capacity(scope.heads.len());
         for (statement, policy) in scope.heads {
-            match request.answer_of(policy) {
+            match request.answer_of(policy, permits) {
                 Answer::Unreadable(error) => denials.unreadable(*statement, error),
                 Answer::Fails(failure) => denials.failure(*statement, failure),
                 Answer::Forbids(rule) => denials.forbid(*statement, rule),
                 Answer::Permits(permit) => in_this_scope.push((*statement, permit)),
+                Answer::Unmarked(rule) => {
+                    unmarked.insert((*statement, rule));
+                    without_permit.push(*statement);
+                }
                 Answer::Nothing => without_permit.push(*statement),
             }
         }
@@ -111,7 +123,13 @@ pub fn evaluate_prepared(scopes: &[ScopeHeads<'_>], action: Action, subject: &Su
         return verdict;
     }
     if permitting.is_empty() {
-        return nothing_permits(without_permit);
+        let mut verdict = nothing_permits(without_permit);
+        if let Some((statement, rule)) = unmarked.first() {
+            verdict.reason =
+                format!("the key belongs to another machine, and {rule} of {} lacks @{SHARED}", statement.short());
+            verdict.cause = Some(Reason::NotShared);
+        }
+        return verdict;
     }
     permitting.sort_unstable_by_key(|(statement, permit)| (*statement, permit.rule));
     let (statement, Permit { rule, .. }) = permitting[0];

@@ -10,6 +10,7 @@
 //! node fetches nothing and requests no lease for such a client.
 
 mod counting;
+mod proof;
 mod quote;
 mod recorded;
 mod refused;
@@ -33,13 +34,13 @@ use keymesh_wire::suite::Suite;
 use keymesh_wire::time::{Now, WallTime};
 
 use crate::mutant::{self, Mutant};
-use crate::policy::{self, Action, RequestFacts, facts};
+use crate::policy::{self, Action, Permits, RequestFacts, facts};
 use crate::state::tenant::{ByRoot, Claim, Key, Keyring, Opening, TenantState, launcher_scope};
 use crate::view::{BoundAgent, KeyTarget, Lease, TenantView, View, class_name, releasable};
 
 pub use counting::CountedApprovals;
 pub(crate) use counting::opening_id;
-pub use quote::{QuoteStatus, ShownQuote};
+pub use quote::{Attestation, ShownQuote};
 pub use recorded::Recorded;
 pub use refused::{Denied, RefusalReason};
 
@@ -81,8 +82,8 @@ pub struct RequestHistory {
     pub counted: Vec<StatementId>,
     /// Approvals that other openings have used up.
     pub used_up: Vec<StatementId>,
-    /// The result of verifying the quote that came with the request or its session.
-    pub quote: QuoteStatus,
+    /// The result of verifying the quote and the proof that came with the request or its session.
+    pub quote: Attestation,
 }
 
 impl ReleaseRequest {
@@ -567,8 +568,8 @@ fn evaluate_policies(
     let gateway = request.client.as_ref().map(|client| machine.as_gateway_of(client, &instance.instance));
     let mut subject = Cow::Borrowed(gateway.as_ref().unwrap_or(&*machine));
     let state = tenant.tenant();
-    let is_owner = state.keys.get(&request.key).is_some_and(|key| key.is_held_by(instance, now.max(state.last_block)));
-    let owns = is_owner && request.client.is_none();
+    let key = state.keys.get(&request.key);
+    let owns = request.client.is_none() && key.is_some_and(|key| key.is_held_by(instance, now.max(state.last_block)));
     // The prepared subject is that of a request without approvals, receipt, age and ownership.
     if owns
         || approvals > 0
@@ -577,7 +578,8 @@ fn evaluate_policies(
         let age = facts::age(instance, now);
         subject = Cow::Owned(subject.with_request_facts(RequestFacts { approvals, age, receipt, owns }));
     }
-    policy::evaluate_prepared(&heads, Action::Release, &subject, &target.target)
+    let permits = Permits::for_key(key.is_some_and(|key| state.is_reserved(key)), owns);
+    policy::evaluate_prepared(&heads, Action::Release, &subject, &target.target, permits)
 }
 
 /// Returns the first reason why the agent may not have an existing key, whatever the policies say. `other_root` is the
@@ -595,6 +597,10 @@ fn refusal_besides_policy(
     // An open volume treats an ended membership as an outage, so every other reason has to come first.
     let is_postponed = |reason: &RefusalReason| is_in_use && matches!(reason, RefusalReason::MembershipEnded { .. });
     if let Some(reason) = RefusalReason::of_machine(state, machine, now).filter(|reason| !is_postponed(reason)) {
+        return Some(reason);
+    }
+    // An open volume needs no proof, or an outage of the cloud would end its access.
+    if !is_in_use && let Some(reason) = request.remembered.quote.doubt(state, machine, now) {
         return Some(reason);
     }
     if !is_in_use && state.is_withheld(&request.agent, &request.key, request.remembered.is_known_volume) {
@@ -619,6 +625,11 @@ fn refusal_besides_policy(
             }
         }
         None if state.is_gateway_of(&key.keyring, &request.agent) => return Some(RefusalReason::OnlyForClients),
+        None if state.is_for_clients(&request.key, key)
+            && !key.is_held_by(&machine.facts, now.max(state.last_block)) =>
+        {
+            return Some(RefusalReason::KeyOfClients);
+        }
         None => {}
     }
     if !releasable(key.state) {

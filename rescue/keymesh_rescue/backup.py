@@ -13,7 +13,7 @@ from .encoding import Fields, InvalidError, RescueError, date, frame, printable,
 from .holder import HolderKey
 
 DOMAIN = b"keymesh statement v1"
-LEVEL = 6
+LEVEL = 7
 MAX_STATEMENT = 65_632
 MAX_CIPHERTEXT = 66 << 10
 

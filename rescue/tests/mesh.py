@@ -52,6 +52,7 @@ class Mesh:
             "HOME": str(directory),
             "KEYMESH_CONTEXT": str(directory / "context.toml"),
             "KEYMESH_NO_DEFAULT_ADDRESSES": "1",
+            "KEYMESH_WITHOUT_TPM": "1",
         }
 
     def run(self, command: str, *more: str, stdin: bytes = b"") -> bytes:

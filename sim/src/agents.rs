@@ -138,6 +138,8 @@ pub struct BlindRelease {
     pub(crate) recipient: OneTimeKeys,
     /// The request that a node forwards.
     pub signed: Verified<QuorumRequest>,
+    /// The proof of a fleet's member.
+    pub(crate) proof: Option<Vec<u8>>,
 }
 
 /// An agent's findings about the custodians that responded.
@@ -230,7 +232,7 @@ impl<I> Agent<I> {
             },
             &self.identity,
         );
-        BlindRelease { tenant, key, request, recipient, signed }
+        BlindRelease { tenant, key, request, recipient, signed, proof: None }
     }
 }
 
@@ -445,7 +447,11 @@ impl World {
 impl BlindRelease {
     /// Returns the message that forwards the request with its hybrid key.
     pub(crate) fn message(&self) -> CustodyMessage {
-        CustodyMessage::QuorumAsk(self.signed.bytes().to_vec(), self.recipient.hybrid_key().cloned(), None)
+        CustodyMessage::QuorumAsk(
+            self.signed.bytes().to_vec(),
+            self.recipient.hybrid_key().cloned(),
+            self.proof.clone().map(Into::into),
+        )
     }
 
     /// Opens a node's answer. Also returns the agent's findings about the custodians.

@@ -2,7 +2,7 @@
 //!
 //! Tokens have Google's format, and custodians run the real verifier. The signatures are deterministic (RFC 6979).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use data_encoding::BASE64URL_NOPAD;
@@ -10,8 +10,10 @@ use keymesh_mesh::evidence::Evidence;
 use keymesh_mesh::replica::Input;
 use keymesh_wire::body::{EvidenceKind, FleetCloud, Issuer, IssuerKeys, KeyAddress, NewFleet, Scope, TokenRule};
 use keymesh_wire::codec;
-use keymesh_wire::evidence::Piece;
-use keymesh_wire::ids::{BlobHash, KeyringId};
+use keymesh_wire::evidence::{Challenge, Piece};
+use keymesh_wire::ids::{BlobHash, KeyringId, PrincipalId, RequestId};
+use keymesh_wire::proof::{InstanceProof, Prover};
+use keymesh_wire::sign::Identity;
 use keymesh_wire::time::{Millis, WallTime};
 use keymesh_wire::token::{FetchedKeys, JsonWebKey};
 use p256::ecdsa::signature::Signer as _;
@@ -62,6 +64,22 @@ pub struct Token {
     pub is_foreign: bool,
 }
 
+impl Token {
+    pub(crate) fn piece(&self) -> Piece {
+        Piece::new(EvidenceKind::GcpIdentityToken, [signed(self).into_bytes()])
+    }
+}
+
+/// The key in the memory of an agent's process, with the cloud's evidence for it.
+#[derive(Debug)]
+pub(crate) struct ProcessProver(Identity, Piece);
+
+impl Prover for ProcessProver {
+    fn prove(&self, request: &Challenge) -> Option<InstanceProof> {
+        Some(InstanceProof::sign(&self.0, self.1.clone(), request))
+    }
+}
+
 /// The issuer's keys, by number.
 #[derive(Debug, Clone, Default)]
 pub struct IssuerState {
@@ -69,6 +87,10 @@ pub struct IssuerState {
     pub published: BTreeSet<u32>,
     /// The nodes that cannot fetch them.
     pub blocked: BTreeSet<usize>,
+    /// The keys that each node has stored, with the time of their fetch.
+    stored: BTreeMap<usize, (BTreeSet<u32>, WallTime)>,
+    /// The requests that come from snapshots.
+    pub stolen: BTreeSet<RequestId>,
 }
 
 /// Returns the issuer for a tenant to trust: with these keys, or else with their address.
@@ -98,19 +120,34 @@ impl World {
 
     /// Signs a token, and tells the checks what it contains.
     pub(crate) fn issue(&mut self, token: &Token) -> Vec<Piece> {
-        let pieces = vec![Piece::new(EvidenceKind::GcpIdentityToken, [signed(token).into_bytes()])];
+        let pieces = vec![token.piece()];
         let evidence = BlobHash::of(&codec::encode(&Evidence::Pieces(pieces.clone())));
         self.observe(Observation::Issued { evidence, token });
         pieces
     }
 
-    /// Lets a node fetch the issuer's keys, if it can reach them.
+    /// Starts a process on a machine, which gets evidence for its proofs.
+    pub(crate) fn prover(&mut self, vm: Vm, agent: PrincipalId) -> ProcessProver {
+        let key = Identity::generate(&mut self.rng);
+        let token = self.token(vm, Challenge::of_instance(&agent, &key.principal()).audience());
+        ProcessProver(key, token.piece())
+    }
+
+    /// Returns a machine's proof for a request.
+    pub(crate) fn prove(&mut self, vm: Vm, agent: PrincipalId, request: &Challenge) -> InstanceProof {
+        self.prover(vm, agent).prove(request).expect("it has evidence")
+    }
+
+    /// Lets a node fetch the issuer's keys. If it cannot reach them, it uses the stored ones.
     pub(crate) fn fetch_keys(&mut self, node: usize) {
-        let keys = self.issuer.published.clone();
-        if keys.is_empty() || self.issuer.blocked.contains(&node) || self.nodes[node].is_paused() {
+        if self.nodes[node].is_paused() {
             return;
         }
-        let fetched = FetchedKeys::new(public_keys(&keys), self.nodes[node].now(self.at()).wall);
+        if !self.issuer.published.is_empty() && !self.issuer.blocked.contains(&node) {
+            self.issuer.stored.insert(node, (self.issuer.published.clone(), self.nodes[node].now(self.at()).wall));
+        }
+        let Some((keys, time)) = self.issuer.stored.get(&node).cloned() else { return };
+        let fetched = FetchedKeys::new(public_keys(&keys), time);
         self.pass_input(node, Input::IssuerKeys(Arc::new([(address(), Arc::new(fetched))].into())));
         if let Some(running) = &self.nodes[node].running {
             self.observe(Observation::Fetched { node, keys: &keys, is_busy: running.writing.is_some() });

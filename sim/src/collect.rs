@@ -12,6 +12,7 @@ use keymesh_mesh::custody::collect::{
 };
 use keymesh_mesh::custody::message::{Answer, CustodyMessage, Verdict};
 use keymesh_mesh::custody::request::{CustodyRequest, key_to_forward};
+use keymesh_mesh::release::ShownQuote;
 use keymesh_mesh::release::{CountedApprovals, RequestHistory};
 use keymesh_mesh::replica::Channel;
 use keymesh_mesh::view::View;
@@ -129,7 +130,9 @@ impl World {
     pub fn request_blind_release(&mut self, node: usize, question: &BlindRelease, without: &[NodeId]) -> Handle {
         self.plant_question(question);
         let key = self.key_to_forward(node, question.tenant, &question.recipient);
-        self.request_partials(node, CustodyRequest::Quorum(question.signed.clone(), key, None), without)
+        let shown =
+            ShownQuote::of(&question.signed, question.tenant, question.proof.as_deref()).expect("a small proof");
+        self.request_partials(node, CustodyRequest::Quorum(question.signed.clone(), key, shown), without)
     }
 
     /// Lets a gateway use a key for one of its clients through a node. The gateway excludes the custodians `without`.
@@ -166,8 +169,9 @@ impl World {
         without: &[NodeId],
     ) {
         let (tenant, message) = match &request {
-            CustodyRequest::Quorum(asked, key, _) => {
-                (asked.tenant, CustodyMessage::QuorumAsk(asked.bytes().to_vec(), key.clone(), None))
+            CustodyRequest::Quorum(asked, key, shown) => {
+                let proof = shown.as_ref().map(|shown| shown.as_bytes().to_vec().into());
+                (asked.tenant, CustodyMessage::QuorumAsk(asked.bytes().to_vec(), key.clone(), proof))
             }
             CustodyRequest::Gateway(asked, key, _) => {
                 (asked.tenant, CustodyMessage::GatewayAsk(asked.bytes().to_vec(), key.clone(), None))
@@ -229,8 +233,13 @@ impl World {
     }
 
     /// Lets a node collect votes for a version that a machine generated.
-    pub(crate) fn collect_key_votes(&mut self, node: usize, asked: &Verified<VersionRequest>) -> Handle {
-        let message = CustodyMessage::VersionAsk(asked.bytes().to_vec().into(), None);
+    pub(crate) fn collect_key_votes(
+        &mut self,
+        node: usize,
+        asked: &Verified<VersionRequest>,
+        proof: Option<Vec<u8>>,
+    ) -> Handle {
+        let message = CustodyMessage::VersionAsk(asked.bytes().to_vec().into(), proof.map(Into::into));
         self.ask_for_votes(node, (asked.tenant, asked.request), message, AddingVersion::of(asked), Collector::KeyVotes)
     }
 

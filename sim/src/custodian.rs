@@ -203,6 +203,7 @@ impl World {
         if let CustodyRequest::Version(request, quote) = &*asked.request {
             let next = add_version(&view, request, quote.clone(), now);
             if is_accepted(&next) {
+                self.check_not_stolen(node, &request.request);
                 self.observe(Observation::AcceptedVersion { node, now, request });
             }
             return self.respond(node, asked.clone(), next);
@@ -264,6 +265,9 @@ impl World {
                 let (decided, fork) = Decided::quorum(memory, view, request, hybrid.as_ref(), remembered, now);
                 self.report_fork(node, tenant, fork);
                 let release = decided.refusal().is_none();
+                if release {
+                    self.check_not_stolen(node, &request.request);
+                }
                 self.observe(Observation::Decided {
                     node,
                     now,
@@ -280,6 +284,13 @@ impl World {
             | CustodyRequest::Enrolment(_)
             | CustodyRequest::Version(..)
             | CustodyRequest::Disk(..) => None,
+        }
+    }
+
+    /// I9: an honest custodian accepts no request of a snapshot.
+    fn check_not_stolen(&mut self, node: usize, request: &RequestId) {
+        if self.issuer.stolen.contains(request) && !self.is_byzantine(node) {
+            self.violation(format!("I9: n{} accepts the request {request} of a snapshot", node + 1));
         }
     }
 

@@ -135,6 +135,7 @@ kinds! { Body, STATEMENTS, statement,
     DeclareUnused by "disk_act, want_unused_key" is Rare,
     ReportNeed by "nodes, after disk_act, want_unused_key" is Rare,
     ReportUse by "nodes, after use_key, lend_disk" is Rare,
+    WaiveProof by "waive_proof" is Rare,
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

@@ -6,7 +6,7 @@
 set -euo pipefail
 
 cd "${1:?usage: fill.sh MESH-DIRECTORY}"
-export KEYMESH_CONTEXT=$PWD/context.toml KEYMESH_NO_DEFAULT_ADDRESSES=1
+export KEYMESH_CONTEXT=$PWD/context.toml KEYMESH_NO_DEFAULT_ADDRESSES=1 KEYMESH_WITHOUT_TPM=1
 aws_1=i-0c1f2a9be47d30615 aws_2=i-04b8d6e2f1a7c5930 gcp=5520817363410278194 azure=3f1b0c52-7a94-4d1e-8c66-92d0e5b7a418
 old=i-09e5a3c7b1d8f6042
 

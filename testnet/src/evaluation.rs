@@ -160,7 +160,7 @@ Create a key; encrypt a volume, as the machine {web}:
 
 Add a machine with a key of its own, and encrypt its disk:
   keymesh machine add mail
-  keymesh-agent --config mail.toml join mail.join --disk mail.img
+  keymesh-agent --config mail.toml join mail.join --disk mail.img --without-tpm
 
 Stop the node {node}, see that the volume still opens, and start the node again until ctrl-c:
   kill {pid}

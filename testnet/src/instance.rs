@@ -220,7 +220,8 @@ impl Instance {
 
     /// Issues a ticket for `whom`, such as `--instance ID`, as a launcher. The next enrolment uses it.
     pub fn take_ticket(&mut self, net: &Testnet, tenant: &str, whom: &[&str]) -> Result<(), TestnetError> {
-        let ticket = self.dir.join(format!("{}.ticket", fs::read_dir(&self.dir).map_or(0, Iterator::count)));
+        let mut names = (0..u32::MAX).map(|number| self.dir.join(format!("{number}.ticket")));
+        let ticket = names.find(|name| !name.exists()).unwrap_or_default();
         let line = ["--tenant", tenant, "ticket", "issue"].into_iter().chain(whom.iter().copied()).map(OsStr::new);
         net.cli_as("deploy").json(line.chain(["--out".as_ref(), ticket.as_os_str()]))?;
         self.ticket = ticket;

@@ -24,6 +24,9 @@ use crate::error::TestnetError;
 
 const TAIL_LINES: usize = 12;
 
+/// Lets the machines of tests, which have no TPM, enrol with plain keys.
+const WITHOUT_TPM: &str = "KEYMESH_WITHOUT_TPM";
+
 /// Children that are not reaped yet.
 static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
@@ -33,11 +36,14 @@ static RUNNING: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 /// # Errors
 /// [`TestnetError::Io`] if the program cannot be restarted.
 pub fn forbid_default_addresses() -> Result<(), TestnetError> {
-    if env::var_os(NO_DEFAULT_ADDRESSES).is_some() {
+    if [NO_DEFAULT_ADDRESSES, WITHOUT_TPM].iter().all(|name| env::var_os(name).is_some()) {
         return Ok(());
     }
     let program = env::current_exe().map_err(TestnetError::io("find", "this program"))?;
-    let error = Command::new(&program).args(env::args_os().skip(1)).env(NO_DEFAULT_ADDRESSES, "1").exec();
+    let error = Command::new(&program)
+        .args(env::args_os().skip(1))
+        .envs([(NO_DEFAULT_ADDRESSES, "1"), (WITHOUT_TPM, "1")])
+        .exec();
     Err(TestnetError::io("restart", &program)(error))
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -10,6 +11,30 @@ use crate::process::Process;
 use crate::testnet::{TIMEOUT, Testnet};
 use crate::tool::Tool;
 use crate::{packages, ports, wait};
+
+/// A TPM on a socket, which the agent uses without other programs.
+#[derive(Debug)]
+pub struct SocketTpm {
+    pub socket: PathBuf,
+    _process: Process,
+}
+
+impl SocketTpm {
+    /// Starts the TPM whose seeds are in the directory `state`, or a new one.
+    pub fn start(state: &Path, socket: &Path) -> Result<Self, TestnetError> {
+        packages::ensure("swtpm", "swtpm")?;
+        fs::create_dir_all(state).map_err(TestnetError::io("make", state))?;
+        let mut command = Command::new("swtpm");
+        command.args(["socket", "--tpm2", "--flags", "not-need-init,startup-clear"]);
+        command.arg("--tpmstate").arg(format!("dir={}", state.display()));
+        command.arg("--server").arg(format!("type=unixio,path={}", socket.display()));
+        let process = Process::spawn("tpm", command, &state.with_extension("log"))?;
+        wait::until("the socket of the TPM", TIMEOUT, || {
+            Ok(UnixStream::connect(socket).map_err(|error| error.to_string()))
+        })?;
+        Ok(Self { socket: socket.to_owned(), _process: process })
+    }
+}
 
 #[derive(Debug)]
 pub struct Tpm {

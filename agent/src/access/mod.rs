@@ -168,7 +168,11 @@ impl Mesh for RemoteMesh {
         let (Some(nodes), Some(known)) = (self.nodes.get_mut(&mesh), self.known.get(peer)) else {
             return silent("this node is unknown".to_owned());
         };
-        nodes.ask(known, key.without_check(), tenant, keys)
+        let answer = nodes.ask(known, key.without_check(), tenant, keys);
+        let Some(next) = key.next().filter(|_| answer.reply.ends_access()) else { return answer };
+        // Admins may have changed to the next key, so the refusal counts only if that is refused, too.
+        let later = nodes.ask(known, next, tenant, keys);
+        RenewalReply { reply: answer.reply.or(later.reply), ..later }
     }
 
     fn resume(&mut self, volume: &Volume) -> Result<(), String> {

@@ -44,6 +44,22 @@ pub enum Reply {
     Silent,
 }
 
+impl Reply {
+    /// Returns true if the node refuses a key.
+    pub(super) fn ends_access(&self) -> bool {
+        matches!(self, Self::Rights(_, rights) if rights.iter().any(|right| matches!(right, AccessStatus::Ended(_))))
+    }
+
+    /// Combines a node's replies to both keys of an agent.
+    pub(super) fn or(self, other: Self) -> Self {
+        let (Self::Rights(_, first), Self::Rights(voter, second)) = (self, &other) else { return other };
+        let better = |(first, second): (AccessStatus, &AccessStatus)| {
+            if *second == AccessStatus::Ended(None) { first } else { *second }
+        };
+        Self::Rights(voter.clone(), first.into_iter().zip(second).map(better).collect())
+    }
+}
+
 /// The combined result for one key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Finding {

@@ -25,6 +25,7 @@ use keymesh_agent::prompts::release::{Delay, Request, Source};
 use keymesh_agent::prompts::systemd::{self, PasswordAgent};
 use keymesh_agent::volume::root::plan::{self, Plan};
 use keymesh_agent::volume::root::{self, restart, room};
+use keymesh_client::keyfile;
 use serde_json::json;
 
 use self::volumes::Volume;
@@ -70,7 +71,7 @@ pub enum Boot {
     /// List the files that the agent needs in an initramfs, one per line
     #[command(hide = true)]
     Files,
-    /// List the kernel modules of the network interfaces in use, one per line
+    /// List the kernel modules of the network interfaces in use and of the TPM, one per line
     #[command(hide = true)]
     Drivers,
 }
@@ -89,7 +90,7 @@ pub fn run(common: &Common, command: Boot) -> CommandResult {
         }
         Boot::Files => files(common),
         Boot::Drivers => {
-            let drivers = Vec::from_iter(images::network_drivers());
+            let drivers = Vec::from_iter(images::network_drivers().into_iter().chain(images::tpm_drivers()));
             Ok(Report::new(drivers.join("\n"), json!({ "drivers": drivers }), Vec::new()))
         }
     }
@@ -131,10 +132,12 @@ fn install(common: &Common) -> CommandResult {
         true => "the initramfs opens volumes with keys from the mesh",
         false => "the agent is enabled for the initramfs; see the warnings",
     };
+    let exposure = match keyfile::sealed::exists(&settings.identity_path()) {
+        true => "",
+        false => "/boot is not encrypted, so anyone who can read the initramfs there has the agent's key; ",
+    };
     let text = format!(
-        "{result}\n  built by    {}\n  enabled by  {switch}\n/boot is not \
-         encrypted, so anyone who can read the initramfs there has the agent's key; `keymesh-agent boot remove` undoes \
-         this",
+        "{result}\n  built by    {}\n  enabled by  {switch}\n{exposure}`keymesh-agent boot remove` undoes this",
         tool.name()
     );
     let json = json!({ "tool": tool.name(), "switch": switch, "changed": is_new });

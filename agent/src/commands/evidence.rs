@@ -18,6 +18,7 @@ use keymesh_wire::text::trim_copied;
 use keymesh_wire::{certificates, limits};
 
 use super::failure::{Failure, Status};
+use super::identity::sealing::Protection;
 use super::settings::{METADATA_WAIT, Settings};
 
 /// Time for which a failed download of Azure's issuer is repeated. Many machines have no internet at all.
@@ -40,6 +41,8 @@ pub struct EvidenceArgs {
     /// Print what a provider has to sign for this enrolment, and exit: the audience of a token, or a nonce
     #[arg(long, value_name = "audience|nonce", num_args = 0..=1, default_missing_value = "audience")]
     pub print_challenge: Option<ChallengeForm>,
+    #[command(flatten)]
+    pub protection: Protection,
 }
 
 /// Parses the name of a machine, with or without `join:`.

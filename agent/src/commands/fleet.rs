@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use keymesh_access::{Answered, Evidence, Member, Times, enrol};
 use keymesh_agent::config;
 use keymesh_agent::prompts::clone_check;
+use keymesh_agent::proof::ProofFile;
 use keymesh_client::pins::Pins;
 use keymesh_client::system;
 use keymesh_client::web_tls::system_authorities;
@@ -18,11 +19,14 @@ use keymesh_wire::error::Code;
 use keymesh_wire::evidence::{Challenge, kind_named};
 use keymesh_wire::fleet::{Application, FleetMembership};
 use keymesh_wire::ids::Nonce;
+use keymesh_wire::proof::{Promise, ProofDuty};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::boot::images;
 use super::evidence::{self, Collected, EvidenceArgs};
 use super::failure::{Failure, Status};
 use super::finding::{Check, Finding};
@@ -34,6 +38,10 @@ use super::settings::Settings;
 
 /// Time for which one token or document is sent. The tokens of AWS last five minutes.
 const EVIDENCE_LIFE: Duration = Duration::from_secs(180);
+
+/// The state of a member from before level 7.
+const WITHOUT_PROOF: &str =
+    "a snapshot of this machine still gets its keys, because it has not promised to prove its instance";
 
 /// The outcome of the last renewals. The service does not read it, so a stale or read-only file delays none.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,7 +63,17 @@ pub fn renew(common: &Common) -> CommandResult {
                 `keymesh-agent join FILE`";
     let fleet = Joined::read(&settings)?.fleet.ok_or_else(|| Failure::new(Status::Usage, none))?;
     let member = fleet.renew(&mut settings, enrol::WAIT)?;
+    let member = fleet.promise(&mut settings, member);
     Ok(fleet.report(&member, settings.warnings))
+}
+
+/// Returns the reason why one of this machine's requests may lack a proof.
+fn obstacle_to_promise(settings: &mut Settings) -> Option<String> {
+    let file = ProofFile::beside(&settings.identity_path());
+    // Only an agent that sends proofs includes this file in an initramfs.
+    let image = || Some(images::first_outdated(settings, images::tool_in_use(settings)?)?.to_string());
+    let lacking = if file.exists() { image() } else { Some(format!("{} is missing", file.display())) };
+    lacking.or_else(|| settings.machine_key().map_or_else(|failure| Some(failure.text), |key| key.missing_proof()))
 }
 
 /// Repeats a refused request after a renewal, because nodes do not tell a machine that its membership has ended.
@@ -68,7 +86,19 @@ pub(super) fn as_member<T>(
         result => return result,
     };
     let Some(fleet) = Fleet::of(settings) else { return Err(refusal) };
+    // The mesh does not say whether it needs the proof, and the cloud may only have an outage.
+    let unproved = settings.machine_key()?.missing_proof();
     match fleet.renew(settings, Times::default().total) {
+        Err(failure)
+            if failure.status != Status::Refused
+                && let Some(why) = unproved =>
+        {
+            let text = format!(
+                "{}\n{why}\nIn an outage of the cloud, admins can run: keymesh machine waive-proof MACHINE",
+                refusal.text
+            );
+            Err(Failure { text, reason: Some(Reason::ProofMissing), status: Status::Other, ..refusal })
+        }
         Ok(_) => request(settings),
         // The refusal only follows from the outage, so scripts must not take it for final.
         Err(failure)
@@ -138,7 +168,10 @@ pub(super) fn state(settings: &Settings) -> (Vec<Finding>, Option<Value>) {
             .ok(about(format!("was confirmed until {end}; it renews from {}", rfc3339::format(times.renews)))),
     };
     let json = json!({ "name": name, "membership": confirmed, "failure": failure, "service": is_served });
-    ([finding].into_iter().chain((!is_served).then(service::absence)).collect(), Some(json))
+    let unproved = confirmed
+        .filter(|times| times.proof == Some(ProofDuty::Optional))
+        .map(|_| Check::Fleet.warning(WITHOUT_PROOF, run));
+    ([finding].into_iter().chain(unproved).chain((!is_served).then(service::absence)).collect(), Some(json))
 }
 
 impl Fleet {
@@ -157,10 +190,31 @@ impl Fleet {
 
     /// Enrols the machine, or renews its membership if that is due. Tries for `wait`, unless the user set another time.
     pub(super) fn enrol(&self, settings: &mut Settings, wait: Duration) -> Result<Member, Failure> {
+        self.enrol_with(settings, None, wait)
+    }
+
+    /// Promises that all requests of a member from before level 7 will have a proof, if this machine can keep that.
+    pub(super) fn promise(&self, settings: &mut Settings, member: Member) -> Member {
+        if member.membership.proof != Some(ProofDuty::Optional) {
+            return member;
+        }
+        let promised = match obstacle_to_promise(settings) {
+            Some(obstacle) => Err(obstacle),
+            None => self
+                .enrol_with(settings, Some(Promise::ProvesInstance), Times::default().total)
+                .map_err(|failure| failure.text),
+        };
+        promised.unwrap_or_else(|why| {
+            settings.warn(Some(format!("{WITHOUT_PROOF}: {why}")));
+            member
+        })
+    }
+
+    fn enrol_with(&self, settings: &mut Settings, promise: Option<Promise>, wait: Duration) -> Result<Member, Failure> {
         let until = Instant::now() + settings.wait.unwrap_or(wait);
         let Answered { value: member, failures, .. } = loop {
             let began = Instant::now();
-            match self.apply(settings, until) {
+            match self.apply(settings, promise, until) {
                 // Only temporary errors last this long.
                 Err(_) if began.elapsed() > EVIDENCE_LIFE / 2 && Instant::now() + MIN_WAIT < until => {}
                 result => break result?,
@@ -176,11 +230,16 @@ impl Fleet {
     }
 
     /// Gets fresh evidence and sends it, while it is valid.
-    fn apply(&self, settings: &mut Settings, until: Instant) -> Result<Answered<Member>, Failure> {
+    fn apply(
+        &self,
+        settings: &mut Settings,
+        promise: Option<Promise>,
+        until: Instant,
+    ) -> Result<Answered<Member>, Failure> {
         let (mesh, tenant, identity) =
             (settings.mesh()?, settings.tenant()?, settings.machine_key()?.without_check().clone());
-        let application =
-            Application { fleet: self.named.name.clone(), nonce: Nonce::from_bytes(system::random_bytes()) };
+        let (fleet, nonce) = (self.named.name.clone(), Nonce::from_bytes(system::random_bytes()));
+        let application = Application { fleet, nonce, promise };
         let collected =
             self.evidence(settings, &Challenge::of_fleet(&tenant, &application, &identity.principal()), until)?;
         let mut pool = settings.pool(mesh, EVIDENCE_LIFE);
@@ -191,10 +250,23 @@ impl Fleet {
         let answered = settings.agent_of(pool, identity).join_fleet(
             tenant,
             &application,
-            &Evidence::Pieces(collected.pieces),
+            &Evidence::Pieces(collected.pieces.clone()),
             &known,
         );
-        answered.map_err(|error| evidence::with_failed_download(error.into(), collected.failed_download))
+        let answered =
+            answered.map_err(|error| evidence::with_failed_download(error.into(), collected.failed_download))?;
+        if let Some(duty) = answered.value.membership.proof {
+            let file = ProofFile::beside(&settings.identity_path());
+            if let Err(error) = ProofFile::update(&file, &self.named.provider, &self.sts, &collected.pieces) {
+                let text =
+                    format!("cannot write {}, with which this machine proves its instance: {error}", file.display());
+                if duty == ProofDuty::Required && !file.exists() {
+                    return Err(Failure::other(text));
+                }
+                settings.warn(Some(text));
+            }
+        }
+        Ok(answered)
     }
 
     pub(super) fn evidence(

@@ -1,5 +1,7 @@
 //! The agent's identity: its key, and the instance that is bound to it.
 
+pub(super) mod sealing;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -8,8 +10,9 @@ use clap::Subcommand;
 use data_encoding::{BASE64, HEXLOWER};
 use keymesh_access::{Evidence, enrol};
 use keymesh_agent::confidential::kept_key;
-use keymesh_agent::config;
 use keymesh_agent::prompts::clone_check;
+use keymesh_agent::proof::ProofFile;
+use keymesh_agent::{config, machine_key};
 use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_client::system;
 use keymesh_client::tpm;
@@ -19,6 +22,7 @@ use keymesh_wire::ticket::TicketFile;
 use keymesh_wire::tpm::TpmKeys;
 use serde_json::json;
 
+use self::sealing::Protection;
 use super::evidence::{self, ChallengeForm, Collected, EvidenceArgs};
 use super::failure::{Failure, Status};
 use super::joined::{Joined, Record as _};
@@ -33,8 +37,10 @@ pub(super) const MIN_WAIT: Duration = Duration::from_secs(5);
 /// The commands of `keymesh-agent identity`.
 #[derive(Debug, Subcommand)]
 pub enum IdentityCommand {
-    /// Create a key file; never overwrites one
-    New,
+    /// Create a key file, sealed to the TPM if there is one; never overwrites a file
+    New(Protection),
+    /// Give an enrolled machine a new key that is sealed to its TPM; repeat it after admins have changed to that key
+    Seal,
     /// Write the key file from a partition without a file system, which gets a key first if it is empty
     Keep {
         /// Keep the key on this partition, which the host of a confidential machine may read
@@ -49,7 +55,8 @@ pub enum IdentityCommand {
 
 pub fn run(common: &Common, command: IdentityCommand) -> CommandResult {
     match command {
-        IdentityCommand::New => new(common),
+        IdentityCommand::New(protection) => new(common, protection),
+        IdentityCommand::Seal => sealing::seal(common),
         IdentityCommand::Keep { partition } => keep(common, &partition),
         IdentityCommand::Show => show(common),
         IdentityCommand::Tpm => tpm(),
@@ -57,10 +64,21 @@ pub fn run(common: &Common, command: IdentityCommand) -> CommandResult {
 }
 
 /// Creates the agent's key.
-pub fn new(common: &Common) -> CommandResult {
+pub fn new(common: &Common, protection: Protection) -> CommandResult {
     let settings = Settings::read(common)?;
-    let of_earlier_key = Joined::path(&settings);
-    create(settings, &Identity::generate(&mut system::randomness())).inspect(|_| _ = fs::remove_file(of_earlier_key))
+    let (file, tpm) = (settings.config.identity_file().0, protection.device(&settings));
+    let of_earlier_key = [
+        Joined::path(&settings),
+        ProofFile::beside(file),
+        machine_key::next_file(file),
+        file.with_extension(clone_check::ENDING),
+    ];
+    if tpm.is_some() && !file.exists() {
+        sealing::check_root()?;
+    }
+    let report = create(settings, &Identity::generate(&mut system::randomness()), tpm.as_deref())?;
+    of_earlier_key.iter().for_each(|file| _ = fs::remove_file(file));
+    Ok(report)
 }
 
 /// Gives the key file and a partition the same key: that of the one which has a key, or a new one.
@@ -72,7 +90,7 @@ fn keep(common: &Common, partition: &Path) -> CommandResult {
         let is_new = kept.is_none();
         let identity = kept.unwrap_or_else(|| Identity::generate(&mut system::randomness()));
         is_new.then(|| store(&identity)).transpose()?;
-        return create(settings, &identity);
+        return create(settings, &identity, None);
     }
     let key = settings.machine_key()?;
     let identity = key.without_check();
@@ -89,7 +107,7 @@ fn keep(common: &Common, partition: &Path) -> CommandResult {
     Ok(report(&path, identity, settings.warnings))
 }
 
-fn create(mut settings: Settings, identity: &Identity) -> CommandResult {
+fn create(mut settings: Settings, identity: &Identity, tpm: Option<&Path>) -> CommandResult {
     let path = settings.identity_path();
     if settings.config.identity.is_none() {
         let folder = Path::new(config::IDENTITY).parent().unwrap_or(Path::new("/"));
@@ -100,7 +118,10 @@ fn create(mut settings: Settings, identity: &Identity) -> CommandResult {
             ))
         })?;
     }
-    keyfile::create(&path, KeyKind::Agent, identity)?;
+    match tpm {
+        Some(device) => keyfile::sealed::create(&path, identity, device)?,
+        None => keyfile::create(&path, KeyKind::Agent, identity)?,
+    }
     Ok(report(&path, identity, settings.warnings))
 }
 
@@ -113,7 +134,11 @@ fn show(common: &Common) -> CommandResult {
 
 fn report(path: &Path, identity: &Identity, warnings: Vec<String>) -> Report {
     let agent = identity.principal();
-    Report::new(agent.to_string(), json!({ "agent": agent, "file": path_json(path) }), warnings)
+    Report::new(
+        agent.to_string(),
+        json!({ "agent": agent, "file": path_json(path), "sealed": keyfile::sealed::exists(path) }),
+        warnings,
+    )
 }
 
 /// Shows the public keys of this machine's TPM, which a launcher needs for its ticket.
@@ -126,6 +151,10 @@ fn tpm() -> CommandResult {
 
 /// Binds this instance to the agent's key. Without a file, the ticket comes from the metadata service.
 pub fn enrol(common: &Common, ticket: Option<&Path>, wanted: &EvidenceArgs) -> CommandResult {
+    let settings = Settings::read(common)?;
+    if settings.config.identity_file().0.exists() {
+        wanted.protection.check_enrolment(&settings)?;
+    }
     // The file may be a pipe, so read it only once.
     let file = ticket.map(|file| evidence::read_file(file, "launch ticket", TicketFile::TEXT_LIMIT));
     let read = |common: &Common| {
@@ -150,7 +179,12 @@ pub fn enrol_with(
 ) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let (tenant, key) = (settings.tenant()?, settings.machine_key()?);
-    let identity = key.without_check();
+    // A boot script repeats the enrolment, also while the machine changes its key.
+    let is_next = key.next().is_some() && {
+        let pool = settings.mesh().map(|mesh| settings.pool(mesh, enrol::WAIT))?;
+        key.is_next_bound(&pool, tenant, &settings.known(tenant).unwrap_or_default())?
+    };
+    let identity = key.next().filter(|_| is_next).unwrap_or(key.without_check());
     let mut ticket = ticket()?;
     let challenge = enrol::challenge(tenant, &ticket, &identity.principal());
     if let Some(form) = wanted.print_challenge {

@@ -7,6 +7,7 @@ mod configuration;
 pub(super) mod disk;
 mod file;
 mod nodes;
+pub(super) mod own_key;
 mod root;
 pub(super) mod target;
 pub mod update;
@@ -34,6 +35,7 @@ use super::disk::{Declaration, declare};
 use super::failure::{Failure, Status};
 use super::fleet::options::JoinEvidence;
 use super::fleet::{service, succession};
+use super::identity::sealing::{self, Protection};
 use super::joined::{Fleet, Joined, Record as _};
 use super::options::{Common, size};
 use super::patience::within_wait;
@@ -156,10 +158,19 @@ fn check(common: &Common, source: &Source, join: &Join) -> Result<(), Failure> {
     if let Some(disk) = join.disk.as_ref().filter(|disk| disk.is_temporary() && !join.temporary_disk) {
         return usage(disk.warn_of_loss());
     }
+    let known = config.exists().then(|| Config::read(config)).transpose()?;
+    known.iter().try_for_each(|known| file.ensure_same_tenant(known, config))?;
     if let Admission::Fleet(named) = admission {
-        join.evidence.for_fleet(named, None)?;
+        return join.evidence.for_fleet(named, None).map(drop);
     }
-    if config.exists() { file.ensure_same_tenant(&Config::read(config)?, config) } else { Ok(()) }
+    let known = match known {
+        Some(known) => known,
+        None => Config::parse(config, &configuration::first_text(&file, common, config).map_err(Failure::other)?)?,
+    };
+    let (settings, protection) = (Settings::new(common, known), join.evidence.protection);
+    protection.check_enrolment(&settings)?;
+    let creates_sealed_key = !settings.config.identity_file().0.exists() && protection.device(&settings).is_some();
+    if join.encrypt_root && creates_sealed_key { Err(sealing::root_needs_passphrase()) } else { Ok(()) }
 }
 
 /// Enrols the machine, and prepares its disk.
@@ -235,10 +246,13 @@ fn configure_and_enrol(
     let mut warnings = configuration::configure(common, config, &file)?;
     configuration::pin(&Pins::path(config), &file)?;
     let mut settings = Settings::read(common)?;
-    if !settings.identity_path().exists() {
-        identity::new(common)?;
-    }
     let fleet = admission.fleet();
+    // A member proves its instance instead, so the loss of a TPM cannot stop it.
+    let protection = if fleet.is_some() { Protection::PLAIN } else { evidence.protection };
+    if !settings.identity_path().exists() {
+        protection.check_enrolment(&settings)?;
+        identity::new(common, protection)?;
+    }
     let enrolled = enrol(common, evidence, &file, admission, need);
     let Enrolment { report: enrolled, failed_renewal } =
         enrolled.map_err(|failure| with_advice(failure, common, &file, fleet))?;

@@ -21,6 +21,7 @@ use super::fleet::as_member;
 use super::options::{Common, WantedKey};
 use super::report::{CommandResult, Report};
 use super::settings::Settings;
+use super::volume::opener::history;
 
 /// The commands of `keymesh-agent key`.
 #[derive(Debug, Subcommand)]
@@ -229,6 +230,8 @@ pub(super) fn get_opening(
 
 /// Gets a key for another program.
 fn read(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<CheckedKey<Reading>, Failure> {
+    let receipt = history(settings).and_then(|history| history.write_next_of_key(key)).unwrap_or_default();
+    let wanted = &WantedKey { receipt, ..wanted.clone() };
     as_member(settings, |settings| {
         let (agent, request) = prepare(settings, key, wanted)?;
         Ok(agent.key(&request, wanted.class, Reading, &settings.known(request.tenant)?)?)

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use keymesh_access::{Class, RootPin};
 use keymesh_agent::config::{self, KeyName, Node, Overrides};
-use keymesh_wire::ids::{MeshId, TenantId, VersionId};
+use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
 use keymesh_wire::request::Receipt;
 use keymesh_wire::text::trim_copied;
 use keymesh_wire::time::Millis;
@@ -73,6 +73,34 @@ pub struct WantedKey {
     /// The next receipt in the history of the volume that the key belongs to.
     #[arg(skip)]
     pub receipt: Receipt,
+}
+
+impl WantedKey {
+    /// Selects the newest version of a key, whatever its class and root.
+    pub fn newest(key: KeyId) -> Self {
+        Self { key: KeyName::Id(key), key_version: None, class: None, root_public: None, receipt: Receipt::default() }
+    }
+}
+
+/// The key of a new volume, which the machine can create itself.
+#[derive(Debug, Args)]
+pub struct NewVolumeKey {
+    /// Use this key, given by id, or by its path, name or short id if it is in the configuration [default: create one of this
+    /// machine's own]
+    #[arg(long, value_name = "KEY")]
+    key: Option<KeyName>,
+    /// Request the key as `leased` or `quorum` [default: detect]
+    #[arg(long, requires = "key")]
+    class: Option<Class>,
+    /// Require this public hash of the root (quorum)
+    #[arg(long, value_name = "HASH", requires = "key")]
+    root_public: Option<RootPin>,
+}
+
+impl NewVolumeKey {
+    pub fn named(self) -> Option<WantedKey> {
+        Some(VolumeKey { key: self.key?, class: self.class, root_public: self.root_public }.into())
+    }
 }
 
 /// The key that opens a volume.

@@ -2,17 +2,20 @@
 //!
 //! It does not use `cryptsetup`, so the result does not depend on a version, and reading takes a fraction of a
 //! millisecond for each of many devices. Like `cryptsetup`, it uses the newer copy of the metadata whose checksum is
-//! valid. The format is defined in `lib/luks2/luks2.h` in cryptsetup's sources. Only `cryptsetup` creates and changes headers.
+//! valid. The format is defined in `lib/luks2/luks2.h` in cryptsetup's sources. Only `cryptsetup` creates and changes headers,
+//! with [one exception](super::reencryption).
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::marks::{Purpose, RECOVERY_ROUNDS};
+use super::reencryption::Reencryption;
 
 /// Size of the binary part of a header, which precedes its JSON.
 const BINARY: usize = 4096;
@@ -60,6 +63,8 @@ pub struct Header {
     pub unencrypted: u64,
     /// Features that a program must support before it may change the volume, such as an unfinished re-encryption.
     pub requirements: Vec<String>,
+    /// Present while the data changes to a new key. Each passphrase then needs two key slots.
+    pub reencryption: Option<Reencryption>,
     /// Free space for the JSON, in bytes.
     pub token_room: usize,
     /// Number of key slots that can be added.
@@ -123,6 +128,7 @@ pub(super) struct Metadata {
     sequence: u64,
     pub(super) uuid: String,
     pub(super) label: String,
+    binary: Vec<u8>,
     json: Vec<u8>,
 }
 
@@ -182,7 +188,26 @@ impl Metadata {
         if bytes.len() as u64 != size || Sha256::digest(&bytes)[..] != checksum {
             return Err(HeaderError::Damaged("invalid checksum".to_owned()));
         }
-        Ok(Self { size, sequence, uuid, label: text(&bytes[24..72]), json: bytes.split_off(BINARY) })
+        let json = bytes.split_off(BINARY);
+        Ok(Self { size, sequence, uuid, label: text(&bytes[24..72]), binary: bytes, json })
+    }
+
+    /// Replaces both copies by their successors, one after the other. `json` must not be longer than the present one.
+    pub(super) fn write(&self, path: &Path, json: &Value) -> io::Result<()> {
+        let file = File::options().write(true).open(path)?;
+        let mut bytes = [self.binary.clone(), serde_json::to_vec(json)?].concat();
+        bytes.resize(BINARY + self.json.len(), 0);
+        bytes[16..24].copy_from_slice(&(self.sequence + 1).to_be_bytes());
+        for (at, magic) in [0, self.size].into_iter().zip(MAGICS) {
+            bytes[..6].copy_from_slice(magic);
+            bytes[256..264].copy_from_slice(&at.to_be_bytes());
+            bytes[448..512].fill(0);
+            let checksum = Sha256::digest(&bytes);
+            bytes[448..480].copy_from_slice(&checksum);
+            file.write_all_at(&bytes, at)?;
+            file.sync_data()?;
+        }
+        Ok(())
     }
 
     pub(super) fn json(&self) -> Result<Value, HeaderError> {
@@ -210,6 +235,7 @@ impl Metadata {
             data_offset: offsets.min().unwrap_or_default(),
             unencrypted: plain.map(|segment| number(&segment["size"])).sum(),
             requirements: mandatory.filter_map(|name| name.as_str().map(str::to_owned)).collect(),
+            reencryption: Reencryption::of(&json),
             token_room: (self.json.len() - end).saturating_sub(1),
         })
     }

@@ -14,6 +14,7 @@ pub mod header;
 pub mod layout;
 pub mod marks;
 mod pipes;
+pub mod reencryption;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -358,6 +359,7 @@ impl Cryptsetup {
     /// [`LuksError::WrongKey`] if it opens none, other errors if that cannot be determined.
     pub fn slot_of(&self, volume: &Path, credential: &Credential<'_>, slot: Option<u8>) -> Result<u8, LuksError> {
         let header = self.header(volume)?;
+        let slot = slot.filter(|_| header.reencryption.is_none());
         // Naming a token that does not exist makes `cryptsetup` try the credential and not, say, a TPM. In combination
         // with a key slot, version 2.7 crashes on that. One of our tokens has the same effect, because `cryptsetup`
         // cannot use it.
@@ -427,7 +429,9 @@ impl Cryptsetup {
         (token, slot): (&str, u8),
         how: Activation,
     ) -> Result<(), LuksError> {
-        self.activate(volume, name, credential, (token, Some(slot)), how)
+        // A volume that is being encrypted again has two keys, each in a slot of its own.
+        let slot = self.header(volume)?.reencryption.is_none().then_some(slot);
+        self.activate(volume, name, credential, (token, slot), how)
     }
 
     fn activate(

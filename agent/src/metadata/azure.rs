@@ -136,6 +136,11 @@ fn fetch_issuer(der: &[u8], within: Duration) -> Option<Result<Vec<u8>, Metadata
     failure.map(Err)
 }
 
+/// Returns the URL of the certificate that has issued the one in a signed message.
+pub(crate) fn issuer_of(message: &[u8]) -> Option<&str> {
+    issuer_urls(message).next()
+}
+
 /// Returns the URLs of issuers' certificates in `der`, starting with those in its last certificate.
 fn issuer_urls(der: &[u8]) -> impl Iterator<Item = &str> {
     (0..der.len()).rev().filter_map(|at| {

@@ -23,7 +23,7 @@ use keymesh_client::http::HttpError;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 
-pub(crate) use azure::amd_certificate;
+pub(crate) use azure::{amd_certificate, issuer_of};
 pub use azure::{tdx_quote, with_intermediates};
 pub use cloud::MetadataError;
 use cloud::{Ask, Cloud};

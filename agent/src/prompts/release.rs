@@ -236,7 +236,12 @@ impl Source for Mesh {
                 }
             }
         }
-        self.adapt_attempt(answers.into_iter().flatten().collect())
+        let explain = |answer| match answer {
+            // The proof may be possible in a moment, so this must not wait as long as a refusal.
+            Err(Delay::Refused(why)) => Err(key.missing_proof().map_or(Delay::Refused(why), Delay::NotYet)),
+            answer => answer,
+        };
+        self.adapt_attempt(answers.into_iter().flatten().map(explain).collect())
     }
 
     fn instance(&mut self) -> Option<String> {

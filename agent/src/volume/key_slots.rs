@@ -8,6 +8,7 @@
 //! removed. Otherwise an interruption in between would leave slots of unknown purpose. New slots have a mark, in case
 //! no token names them yet ([`crate::luks::marks`]), and the next change of the same kind uses or removes them.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -127,6 +128,9 @@ pub fn adoptable(cryptsetup: &Cryptsetup, volume: &Path) -> Result<Header, Volum
                 .to_owned(),
         );
     }
+    if header.reencryption.is_some() && header.tokens_of(token::TYPE).next().is_some() {
+        return not(super::slots::unfinished_reencryption(volume));
+    }
     if !header.requirements.is_empty() {
         return not(format!(
             "is being changed by `cryptsetup` ({}); let it finish first: cryptsetup reencrypt --resume-only {path}",
@@ -178,6 +182,31 @@ impl<'a> KeySlotEditor<'a> {
         self.cryptsetup.test(&self.volume, key, &number)?;
         disk::record_size_locked(self.cryptsetup, &self.volume);
         Ok(())
+    }
+
+    /// Prepares to encrypt the data with a new key. `text` is the mesh's key, and `others` has the passphrases of all other key slots.
+    /// `cryptsetup` reads those as lines, so the slot for the key's bytes is removed until [`KeySlotEditor::install`].
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    pub fn begin_reencryption<'c>(
+        &self,
+        text: &'c Passphrase,
+        mut others: BTreeMap<u8, Credential<'c>>,
+        open: Option<&str>,
+    ) -> Result<(), VolumeError> {
+        others.insert(
+            self.cryptsetup.slot_of(&self.volume, &text.into(), Roles::read(&self.header()?).text)?,
+            text.into(),
+        );
+        if owners(&self.header()?).iter().any(|(slot, owner)| *owner != Owner::Bytes && !others.contains_key(slot)) {
+            return Err(VolumeError::Unfit {
+                volume: self.volume.clone(),
+                what: "has got another key slot; repeat this command".into(),
+            });
+        }
+        self.remove_slots(&text.into(), |_, owner| *owner == Owner::Bytes)?;
+        Ok(self.cryptsetup.begin_reencryption(&self.volume, open, &Vec::from_iter(others.into_values()))?)
     }
 
     /// Returns true if `key` opens a key slot, such as one that an interrupted change left.

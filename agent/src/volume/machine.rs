@@ -89,6 +89,12 @@ impl Machine {
         self.mappings().into_iter().find(|mapping| mapping.uuid == uuid)
     }
 
+    /// Returns the devices of the open volumes that contain the root.
+    pub fn below_root(&self) -> Vec<PathBuf> {
+        let has_root = |one: &Mapping| self.mounted(one).is_some_and(|(_, place)| place == Path::new("/"));
+        self.mappings().into_iter().filter(has_root).filter_map(|mapping| mapping.on).collect()
+    }
+
     /// Returns the devices and files of all open volumes, with the volumes' ids, if they can be read without blocking.
     pub fn open_devices(&self) -> Vec<(String, PathBuf)> {
         let is_readable = |mapping: &Mapping| {

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use keymesh_access::process_key::ProcessKey;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::system;
+use keymesh_wire::ids::KeyId;
 use keymesh_wire::request::Receipt;
 use serde_json::{Value, json};
 
@@ -60,9 +61,36 @@ impl History {
         self.write(volume, |receipt| receipt.for_new_slot(system::random_bytes(), &ProcessKey::current().public()))
     }
 
+    /// Stores the next receipt of a volume that `key` has opened here, and returns it. So an outdated copy of this machine is also
+    /// detected if it asks for the key alone. Returns `None` if there is no such volume, or the receipt cannot be stored.
+    pub fn write_next_of_key(&self, key: KeyId) -> Option<Receipt> {
+        let uuid = fs::read_to_string(self.folder.as_ref()?.join(key.to_string())).ok()?;
+        self.file(&uuid)?;
+        // An initramfs has only the header, which therefore must not fall behind.
+        let open = self.machine.open_devices().into_iter().find(|(id, _)| *id == uuid).map(|(_, device)| device);
+        if let Some(device) = open.or_else(|| Path::new("/dev/disk/by-uuid").join(&uuid).canonicalize().ok()) {
+            return self.write_next(&device);
+        }
+        let _lock = patiently(|| Lock::of_receipts(&uuid)).ok()??;
+        let receipt = successor(Some(&self.stored(&uuid)?), &uuid);
+        self.keep(&uuid, &receipt).ok().map(|()| receipt)
+    }
+
+    /// Notes the volume for [`History::write_next_of_key`].
+    fn note_key(&self, volume: &Path, header: &Header) {
+        for (_, token) in token::in_header(volume, header).unwrap_or_default() {
+            let Some(file) = self.folder.as_ref().map(|folder| folder.join(token.key.to_string())) else { return };
+            // The first of several volumes stays, so that the original and its copy use the same history.
+            if fs::read_to_string(&file).ok().and_then(|uuid| self.stored(&uuid)).is_none() {
+                let _ = AtomicFile::private(&file, header.uuid.as_bytes()).and_then(AtomicFile::replace);
+            }
+        }
+    }
+
     fn write(&self, volume: &Path, mark: impl FnOnce(Receipt) -> Receipt) -> Option<Receipt> {
         let cryptsetup = Cryptsetup::find().ok()?;
-        let uuid = cryptsetup.header(volume).ok()?.uuid;
+        let header = cryptsetup.header(volume).ok()?;
+        let uuid = header.uuid.clone();
         disk::refuse_raid_member(volume).ok()?;
         let _locks = lock(volume, &uuid)?;
         // A snapshot has the same id as its original, which may be open.
@@ -71,16 +99,12 @@ impl History {
         let in_headers = [volume].into_iter().chain(open.iter().map(PathBuf::as_path));
         let in_headers = in_headers.filter_map(|at| last(&cryptsetup.header(at).ok()?));
         let known = in_headers.chain(self.stored(&uuid)).max_by_key(|receipt| receipt.counter);
-        let receipt = mark(Receipt::of_process(
-            known.as_ref(),
-            (&uuid, &boot_id()),
-            system::random_bytes(),
-            &ProcessKey::current().public(),
-        ));
+        let receipt = mark(successor(known.as_ref(), &uuid));
         write_receipt(&cryptsetup, volume, &receipt).ok()?;
         // One copy is enough to continue from, so ignore errors at read-only places.
         open.iter().for_each(|at| _ = write_receipt(&cryptsetup, at, &receipt));
         let _ = self.keep(&uuid, &receipt);
+        self.note_key(volume, &header);
         Some(receipt)
     }
 
@@ -95,6 +119,7 @@ impl History {
             (count(&written) != count(&kept)).then_some((written, kept))
         };
         let header = cryptsetup.header(volume).ok().filter(|header| header.tokens_of(token::TYPE).next().is_some());
+        header.iter().for_each(|header| self.note_key(volume, header));
         let Some(uuid) = header.filter(|header| behind(header).is_some()).map(|header| header.uuid) else { return };
         let Some(_locks) = lock(volume, &uuid) else { return };
         let Some((written, kept)) = cryptsetup.header(volume).ok().as_ref().and_then(behind) else { return };
@@ -129,6 +154,10 @@ impl History {
         let is_name = !uuid.is_empty() && uuid.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
         self.folder.as_ref().filter(|_| is_name).map(|folder| folder.join(uuid))
     }
+}
+
+fn successor(known: Option<&Receipt>, uuid: &str) -> Receipt {
+    Receipt::of_process(known, (uuid, &boot_id()), system::random_bytes(), &ProcessKey::current().public())
 }
 
 /// Writes the next receipt into the header of `volume`, based only on headers: see [`History::write_next`].

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A slot has a role only while `keyslots` contains it. `cryptsetup` deletes removed slots from `keyslots`, so a slot
-//! that is added later under the same number never inherits a role. Fields of later releases are preserved.
+//! that is added later under the same number never inherits a role. Only the slots that `cryptsetup reencrypt` creates do. Fields of later releases are preserved.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +51,23 @@ struct Raw {
     others: Map<String, Value>,
 }
 
+impl Raw {
+    /// Moves the roles to their new slots. `cryptsetup reencrypt` appends one to `keyslots` for each old slot, in the order of their
+    /// numbers, and removes the old ones in the end.
+    fn after_reencryption(mut self) -> Self {
+        let mut old: Vec<&mut String> =
+            self.text.iter_mut().chain(&mut self.recovery).chain(&mut self.retired).collect();
+        if self.others.is_empty()
+            && old.len() == self.keyslots.len()
+            && old.iter().all(|slot| !self.keyslots.contains(slot))
+        {
+            old.sort_by_key(|slot| slot.parse::<u8>().ok());
+            old.into_iter().zip(&self.keyslots).for_each(|(old, new)| old.clone_from(new));
+        }
+        self
+    }
+}
+
 impl Roles {
     /// Returns the roles in a new volume, in which the key as text opens slot `text`.
     pub fn new(text: u8) -> Self {
@@ -60,7 +77,7 @@ impl Roles {
     /// Reads the roles from a header. If a change was interrupted between writing the new token and removing the old
     /// one, there are two. A slot that one of them retires then has no other role.
     pub fn read(header: &Header) -> Self {
-        let parse = |token| Some((Raw::deserialize(token).ok()?, slots_of(token)));
+        let parse = |token| Some((Raw::deserialize(token).ok()?.after_reencryption(), slots_of(token)));
         let tokens: Vec<(Raw, Vec<u8>)> = header.tokens_of(TYPE).filter_map(|(_, token)| parse(token)).collect();
         let mut roles = Self::default();
         let slot = |named: &[u8], number: &str| number.parse().ok().filter(|number| named.contains(number));
@@ -119,6 +136,7 @@ mod tests {
             data_offset: 1,
             unencrypted: 0,
             requirements,
+            reencryption: None,
             token_room: 0,
             slot_room: 0,
         }

@@ -152,7 +152,18 @@ pub fn open(
         }
         Err(error) => return Err(error.into()),
     }
-    Ok(Some(damage_warning(volume, &forms.damaged(cryptsetup, volume)?)))
+    Ok(Some(match cryptsetup.header(volume)?.reencryption {
+        Some(_) => format!("{} {}", volume.display(), unfinished_reencryption(volume)),
+        None => damage_warning(volume, &forms.damaged(cryptsetup, volume)?),
+    }))
+}
+
+/// Describes a volume whose data is changing to a new key.
+pub fn unfinished_reencryption(volume: &Path) -> String {
+    format!(
+        "is being encrypted again; if that was interrupted, run `keymesh-agent volume reencrypt --file {}`",
+        shell::path(volume)
+    )
 }
 
 /// Describes the first of the `damaged` key slots, or a lost one if there are none.

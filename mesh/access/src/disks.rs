@@ -4,8 +4,9 @@ use keymesh_client::client::Client;
 use keymesh_client::error::ClientError;
 use keymesh_wire::body::SignedMark;
 use keymesh_wire::disks::{self, Awaited, Content, DiskAnswer, DiskClaim, DiskReport, MarkStatus, SendReport, Wish};
+use keymesh_wire::evidence::Challenge;
 use keymesh_wire::ids::{KeyId, PrincipalId, RequestId, TenantId};
-use keymesh_wire::sign::Identity;
+use keymesh_wire::sign::{Identity, Signer as _};
 use keymesh_wire::time::{Millis, WallTime};
 
 use crate::agent::Agent;
@@ -84,7 +85,12 @@ impl Agent {
         move |mut client: Client| {
             let (request, issued) = (RequestId::from_bytes(platform.random_bytes()), platform.wall());
             let report = DiskReport::sign(tenant, request, issued, content(issued), &identity);
-            client.post_json(disks::PATH, &SendReport::from(&report)).inspect(|_| contacts.keep(client))
+            let mut sent = SendReport::from(&report);
+            if matches!(report.content, Content::Mark(_)) {
+                let quote = identity.quote(&Challenge::of_request(&report));
+                sent.quote = quote.map_err(|source| ClientError::NoQuote { address: client.address(), source })?;
+            }
+            client.post_json(disks::PATH, &sent).inspect(|_| contacts.keep(client))
         }
     }
 }

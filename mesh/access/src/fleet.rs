@@ -34,7 +34,9 @@ impl Confirmable for Member {
     // Honest nodes differ if they have received different votes.
     fn is_covered_by(&self, other: &Self) -> bool {
         let (ours, theirs) = (self.membership, other.membership);
-        self.instance == other.instance && ours.renews <= theirs.renews && ours.until <= theirs.until
+        // An agent that sends no proofs gets no keys, so that is not the cautious answer.
+        let sends_enough = ours.proof.is_some() == theirs.proof.is_some() && ours.proof <= theirs.proof;
+        self.instance == other.instance && ours.renews <= theirs.renews && ours.until <= theirs.until && sends_enough
     }
 }
 

@@ -38,7 +38,7 @@ fn accepted(answers: [(&'static str, u64); 3]) -> Option<(String, u64)> {
             launched_by: "fleet:web".into(),
             ..crate::enrol::tests::facts()
         };
-        let membership = Some(FleetMembership { renews: WallTime(renews), until: WallTime(renews + 5) });
+        let membership = Some(FleetMembership { renews: WallTime(renews), until: WallTime(renews + 5), proof: None });
         let reply = if renews == 0 {
             Reply::error(Code::Refused)
         } else {
@@ -46,7 +46,7 @@ fn accepted(answers: [(&'static str, u64); 3]) -> Option<(String, u64)> {
         };
         (call == "POST /v1/enrol").then_some(reply)
     });
-    let application = Application { fleet: "web".into(), nonce: Nonce::from_bytes([1; 16]) };
+    let application = Application { fleet: "web".into(), nonce: Nonce::from_bytes([1; 16]), promise: None };
     let member = agent.join_fleet(tenant(), &application, &Evidence::Pieces(Vec::new()), &Known::default()).ok()?.value;
     Some((member.instance, member.membership.renews.0))
 }

@@ -98,6 +98,16 @@ pub struct OwnVersion {
     pub got: CheckedKey<NewSlot>,
 }
 
+/// True if a node knows an agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Enrolment(bool);
+
+impl Confirmable for Enrolment {
+    fn agrees_with(&self, other: &Self) -> bool {
+        self == other
+    }
+}
+
 impl Agent {
     /// Adds a new version to a key of this machine. Each call generates another one, and the daily limit also counts
     /// calls that failed after the votes.
@@ -110,6 +120,29 @@ impl Agent {
             Ok(confirmed) if !confirmed.value.agrees_with(&first.value) => self.generate(new, &confirmed),
             _ => Err(error),
         })
+    }
+
+    /// Returns true if enough nodes know the agent's identity as that of a machine.
+    ///
+    /// # Errors
+    /// [`NodePoolError`].
+    pub fn is_enrolled(&self, tenant: TenantId, known: &Known) -> Result<bool, NodePoolError> {
+        let identity = self.identity.clone();
+        let exchange = move |client: Client| {
+            let shown = client.open_session(&identity, tenant)?.get_json::<SealingKeys>("/v1/sealing-keys");
+            match shown {
+                Err(ClientError::Wire { source, .. }) if source.cause() == Some(Reason::NotEnrolled) => {
+                    Ok(Enrolment(false))
+                }
+                Err(ClientError::Wire { source, .. })
+                    if matches!(source.cause(), Some(Reason::NoOwnKeys | Reason::MaskOutdated)) =>
+                {
+                    Ok(Enrolment(true))
+                }
+                shown => shown.map(|_| Enrolment(true)),
+            }
+        };
+        self.ask_for_agreement(known, exchange).map(|(answered, _)| answered.value.0)
     }
 
     fn public_keys(

@@ -12,6 +12,8 @@ pub mod why;
 use keymesh_advisor::fleets::FleetStatus;
 use keymesh_entries::excerpts::summary::SummaryQuery;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::tenant::Fleet;
 use keymesh_wire::body::{Body, EvidenceKind, Issuer, NewFleet, fleet_of_launcher};
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::text::trim_copied;
@@ -85,19 +87,30 @@ pub(crate) fn is_proposed(part: &mut PartialTenant, name: &str) -> Result<bool, 
     Ok(proposed(&part.undecided()?.with_steps()?).any(|(_, new)| new.name == name))
 }
 
-/// Describes how distrusting a file affects the fleets that use it as their issuer.
+/// Describes how distrusting a file affects the fleets that use it: as their issuer, or as the root of Azure's documents.
 pub(crate) fn after_distrust(tenant: &TenantState, (kind, file): &(EvidenceKind, Vec<u8>)) -> Option<String> {
-    let issuer = Issuer::from_trusted(*kind, file)?;
-    let fleets = tenant.fleets.values().map(|fleet| &fleet.definition);
-    let using = fleets.filter(|fleet| fleet.cloud.rule().is_some_and(|rule| rule.issuer == issuer.name));
-    let names: Vec<String> = using.map(|fleet| format!("fleet {}", fleet.name)).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "In {}, this stops only enrolments and renewals: members get keys until their term ends. To refuse them now: \
-             keymesh fleet revoke NAME",
-            list_words(&names)
-        )
-    })
+    let issuer = Issuer::from_trusted(*kind, file);
+    let names = fleets_using(tenant, |fleet| match &issuer {
+        Some(issuer) => fleet.issuers.contains(&issuer.name),
+        None => *kind == EvidenceKind::AzureAttestedDocument && fleet.definition.cloud.rule().is_none(),
+    })?;
+    match tenant.has(Rule::MEMBERS_PROVE_INSTANCES) {
+        true => Some(format!(
+            "In {names}, this can stop boots, enrolments and renewals, because members prove their instances with it. Open volumes \
+             stay open until a member's term ends. To keep them booting: keymesh machine waive-proof fleet:NAME"
+        )),
+        false => issuer.map(|_| format!(
+            "In {names}, this stops only enrolments and renewals: members get keys until their term ends. To refuse them now: \
+             keymesh fleet revoke NAME"
+        )),
+    }
+}
+
+/// Names the fleets that pass a test, if there are any.
+fn fleets_using(tenant: &TenantState, uses: impl Fn(&Fleet) -> bool) -> Option<String> {
+    let names =
+        Vec::from_iter(tenant.fleets.iter().filter(|(_, fleet)| uses(fleet)).map(|(name, _)| format!("fleet {name}")));
+    (!names.is_empty()).then(|| list_words(&names))
 }
 
 fn statuses(env: &Env, part: &mut PartialTenant) -> Result<Vec<FleetStatus>, AdminError> {

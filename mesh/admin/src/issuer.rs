@@ -78,7 +78,10 @@ pub(crate) fn propose(env: &Env, issuer: Issuer) -> Result<Plan, AdminError> {
             "The address was not tried. Once a rule names the issuer, failed fetches appear in `keymesh status` for fleets, \
              and in `keymesh-gateway check` for clients"
         }
-        None => "Run this command again before the issuer uses a new key",
+        None => {
+            "Run this command again before the issuer uses a new key; otherwise its clients cannot log in, and members of its fleets \
+             cannot boot"
+        }
     };
     changes.decide(env, &body)?;
     Ok(Draft::of(env, changes).warn(replaced).send(NodeSelection::All, move |_, sent| {

@@ -7,6 +7,7 @@ pub mod permits;
 pub mod replace;
 pub mod revoke;
 #[doc(hidden)]
+pub mod waive;
 pub mod why;
 
 use keymesh_wire::entries::InstanceQuery;

@@ -8,6 +8,7 @@ pub mod evaluation_context;
 pub mod explain;
 pub mod extend;
 pub mod history;
+mod idle_approvals;
 pub mod owners;
 mod preview;
 pub(crate) mod prospect;
@@ -69,6 +70,7 @@ fn propose(env: &Env, scope: &str, given: Option<(String, Policy)>) -> Result<Pl
             edit::written(&changes.held.document, &place, scope)?,
         )?,
     };
+    idle_approvals::refuse(changes.held.tenant(), place, &text, &policy, clock::best(env))?;
     let advice = approval_advice(changes.held.tenant(), &place, &policy);
     let logs = approval_logs::read(env, changes.doors(), changes.held.tenant(), None);
     let preview = Preview::of(changes.held.document.state(), place, &text, &policy, clock::best(env), &logs);
@@ -105,6 +107,7 @@ pub fn check(env: &Env, scope: &str, file: &Path) -> Result<ScopeCheck, AdminErr
     };
     let tenant = read.held.tenant();
     let place = names::scope(tenant, scope)?;
+    idle_approvals::refuse(tenant, place, &text, &policy, clock::best(env))?;
     let logs = approval_logs::read(env, &read.doors, tenant, None);
     let preview = Preview::of(read.held.document.state(), place, &text, &policy, clock::best(env), &logs);
     Ok(checked(file, &policy, preview))
@@ -139,6 +142,7 @@ fn set_unseen(env: &Env, scope: &str, text: &str, policy: &Policy) -> Result<Pla
     partial_tenant::with(env, NodeSelection::First, |part| {
         let mut changes = ChangeSet::on_part(env, part)?;
         let place = names::scope(changes.held.tenant(), scope)?;
+        idle_approvals::refuse(changes.held.tenant().assume_loaded(), place, text, policy, clock::best(env))?;
         unmeasured(text, policy).iter().for_each(|finding| env.warn(WarningKind::WiderAccess, finding));
         changes.decide(env, &Body::SetPolicy(NewPolicy { scope: place, text: text.to_owned() }))?;
         let what = format!("set the policy of {scope}. Your roles do not show which machines lose or gain keys by it");

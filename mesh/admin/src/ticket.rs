@@ -54,6 +54,7 @@ pub fn own_keyring(
         )
         .hint("it needs the roles launcher and key-maker there"));
     }
+    crate::session::sealing::ensure_not_lost(tenant, &tenant.keyrings()[&keyring].root)?;
     Ok(keyring)
 }
 

@@ -2,10 +2,13 @@
 //!
 //! Other rules can change which ciphertext counts, and which machines get keys. So this needs a decision of the admins.
 
+mod sharing;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keymesh_advisor::conditions::rules::older_level;
+use keymesh_advisor::policy::sharing::Sharing;
 use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
@@ -14,13 +17,15 @@ use keymesh_wire::body::{Body, CommitteeSpec, EvidenceKind, keyring_id};
 use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::suite::{LEVEL, Level};
+use keymesh_wire::suite::{BASE_LEVEL, LEVEL, Level};
 use serde::Serialize;
 
+pub use self::sharing::SharedKeys;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{BaseState as _, ChangeSet, name_of};
+use crate::session::clock;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
@@ -32,11 +37,16 @@ use crate::warning::WarningKind;
 /// Time that the command waits until the nodes apply the rules. Before a first block, they wait ten seconds for a node that is down.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Adopts the rules of this version for a tenant.
+/// Adopts the rules of this version for a tenant, unless a machine would lose a key.
 pub fn tenant(env: &Env, named: Option<&str>) -> Result<Plan, AdminError> {
+    tenant_with(env, named, SharedKeys::Refuse)
+}
+
+/// Like [`tenant`], with a choice about the machines that get keys which they do not own.
+pub fn tenant_with(env: &Env, named: Option<&str>, shared: SharedKeys) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_named_tenant(env, named)?;
     let names = principal_names(env, changes.held.tenant());
-    upgrade(env, changes, &names, &BTreeSet::new())
+    upgrade(env, changes, &names, &BTreeSet::new(), shared)
 }
 
 /// Adopts the rules of this version for a tenant whose present ones would lose keys with the `lost` nodes. Until these are
@@ -48,7 +58,7 @@ pub(crate) fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>
          It needs the rules of this version first",
         name_of(&changes.held.document)
     ));
-    let plan = upgrade(env, changes, &names, lost)?;
+    let plan = upgrade(env, changes, &names, lost, SharedKeys::Keep)?;
     Ok(plan.map(|outcome| outcome.line("Run the same command again once more than half of the admins have agreed")))
 }
 
@@ -56,7 +66,7 @@ pub(crate) fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>
 pub fn mesh(env: &Env) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_mesh(env)?;
     let names = Names::of_mesh(changes.held.mesh());
-    upgrade(env, changes, &names, &BTreeSet::new())
+    upgrade(env, changes, &names, &BTreeSet::new(), SharedKeys::Refuse)
 }
 
 /// What the command adds to the JSON of its statements.
@@ -67,7 +77,13 @@ struct Upgraded {
 }
 
 /// Adopts the rules. Nodes that are down do not prevent it, because a damaged document has to rise, too.
-fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<NodeId>) -> Result<Plan, AdminError> {
+fn upgrade(
+    env: &Env,
+    mut changes: ChangeSet,
+    names: &Names,
+    lost: &BTreeSet<NodeId>,
+    shared: SharedKeys,
+) -> Result<Plan, AdminError> {
     let (document, name) = (&changes.held.document, name_of(&changes.held.document));
     let level = document.blocks().level();
     if level >= LEVEL {
@@ -78,15 +94,41 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
     let older = names.sorted(nodes.iter().filter(|node| levels.get(node).is_some_and(|known| *known < LEVEL)));
     if !older.is_empty() {
         let what = format!("{name} cannot rise while these nodes run an earlier version: {}", list_words(&older));
-        return Err(AdminError::usage(what).hint("upgrade them to 0.5.0, and then to this version"));
+        return Err(
+            AdminError::usage(what).hint("upgrade them to this version; those before 0.5.0 first need that one")
+        );
     }
     if document.authority().adopted_level() >= LEVEL {
         let names = names.clone();
         return Ok(Draft::with(changes.held).then(move |env, held| Ok(await_rise(env, held, &names))));
     }
-    let effects = effects_up_to(LEVEL, document, names);
+    let sharing = document.tenant().map(|tenant| Sharing::of(tenant, clock::best(env))).unwrap_or_default();
+    // Policies can change only from the base level on, so an older tenant rises in two steps.
+    let is_affected = !sharing.loses.is_empty() || !sharing.marked.is_empty();
+    let target = if level < BASE_LEVEL && is_affected && shared != SharedKeys::Stop { BASE_LEVEL } else { LEVEL };
+    let mut effects = effects_up_to(target, document, names);
+    let mut is_premature = false;
+    match document.tenant() {
+        Some(tenant) if target == LEVEL => {
+            shared.check(tenant, &sharing)?;
+            effects.extend(shared.effects(tenant, &sharing));
+            is_premature = usize::from(tenant.endorsements).min(tenant.admins.len()) > tenant.admins.len() / 2 + 1;
+        }
+        Some(_) => effects.push(format!(
+            "Machines share keys, so this raises it only to level {target}; then repeat `keymesh tenant upgrade`"
+        )),
+        None => {}
+    }
     let impact = [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat();
-    changes.add(env, &Body::AdoptLevel(LEVEL))?;
+    let marks = if shared == SharedKeys::Keep && target == LEVEL { sharing.marked } else { Vec::new() };
+    marks.iter().try_for_each(|new| changes.add(env, &Body::SetPolicy(new.clone())).map(drop))?;
+    // The rise would need fewer admins than the marks, and must not overtake them.
+    if is_premature && !marks.is_empty() {
+        return Ok(Draft::of(env, changes).warn(effects).send(NodeSelection::All, |_, sent| {
+            sent.outcome("the permits get their marks first; repeat this command once they are in effect")
+        }));
+    }
+    changes.add(env, &Body::AdoptLevel(target))?;
     let (names, follows_loss) = (names.clone(), !lost.is_empty());
     Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
         let mut sent = match changes.held.document.mesh().is_some() {
@@ -95,10 +137,11 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
         };
         let is_agreed = sent.statements.iter().all(|one| one.status.missing_endorsements() == 0);
         let waits = sent.is_effective() || is_agreed && !follows_loss;
-        let level = if waits { raised_level(env, &mut sent.held) } else { level };
-        let outcome = if level >= LEVEL {
+        let level = if waits { raised_level(env, &mut sent.held, target) } else { level };
+        let outcome = if level >= target {
             sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Effective);
-            sent.outcome(format!("{name} uses the rules of this version now"))
+            let rules = if level >= LEVEL { "this version".to_owned() } else { format!("level {level}") };
+            sent.outcome(format!("{name} uses the rules of {rules} now"))
         } else if waits {
             sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Agreed);
             let [text, way_forward] = not_raised(env, &sent.held.document, &names);
@@ -112,7 +155,7 @@ fn upgrade(env: &Env, mut changes: ChangeSet, names: &Names, lost: &BTreeSet<Nod
 
 /// Reports a rise on which the admins have already agreed, so that a repeated command proposes no second one.
 fn await_rise(env: &Env, mut held: FetchedDocument, names: &Names) -> ChangeOutcome {
-    let level = raised_level(env, &mut held);
+    let level = raised_level(env, &mut held, LEVEL);
     let outcome = if level >= LEVEL {
         let text = format!("{} uses the rules of this version now", name_of(&held.document));
         ChangeOutcome::with_own_status(SentReport::default(), text)
@@ -123,11 +166,34 @@ fn await_rise(env: &Env, mut held: FetchedDocument, names: &Names) -> ChangeOutc
     outcome.facts(Upgraded { level })
 }
 
-/// Returns true if endorsing this proposal raises a document from an earlier version. A new mesh adopts its rules in the same way,
-/// but gets them only with its first nodes.
-pub(crate) fn is_rise(document: &Document, proposal: &StatementId) -> bool {
-    let is_old = document.tenant().is_some() && document.blocks().level() < LEVEL || older_level(document).is_some();
-    is_old && matches!(document.graph().get(proposal).and_then(CheckedStatement::body), Some(Body::AdoptLevel(LEVEL)))
+/// Returns the level to which endorsing this proposal raises a document from an earlier version. A new mesh adopts its rules in the
+/// same way, but gets them only with its first nodes.
+pub(crate) fn rise_of(document: &Document, proposal: &StatementId) -> Option<Level> {
+    let Body::AdoptLevel(target) = document.graph().get(proposal).and_then(CheckedStatement::body)? else {
+        return None;
+    };
+    let is_old = document.tenant().is_some() && document.blocks().level() < *target || older_level(document).is_some();
+    is_old.then_some(*target)
+}
+
+/// Returns the consequences of endorsing a rise. Also endorses the marks that were proposed with it, because they are one decision.
+pub(crate) fn endorse_with_marks(
+    env: &Env,
+    changes: &mut ChangeSet,
+    target: Level,
+    names: &Names,
+) -> Result<Vec<String>, AdminError> {
+    let document = &changes.held.document;
+    let mut effects = effects_up_to(target, document, names);
+    let Some(tenant) = document.tenant().filter(|_| target >= Rule::OWNED_KEYS_ARE_RESERVED.level()) else {
+        return Ok(effects);
+    };
+    let sharing = Sharing::of(tenant, clock::best(env));
+    let marks = sharing::proposed_marks(document, &sharing, &changes.signer.principal());
+    let shared = if marks.len() < sharing.marked.len() { SharedKeys::Stop } else { SharedKeys::Keep };
+    effects.extend(shared.effects(tenant, &sharing));
+    let lacking = marks.into_iter().filter(|(_, is_endorsed)| !is_endorsed);
+    lacking.into_iter().try_for_each(|(mark, _)| changes.add(env, &Body::Endorse(mark)).map(drop)).map(|()| effects)
 }
 
 /// Says that a rise was agreed in vain, and what to do.
@@ -175,7 +241,7 @@ pub fn effects(document: &Document, names: &Names) -> Vec<String> {
 }
 
 /// Returns the consequences of a rise to this level.
-pub(crate) fn effects_up_to(new: Level, document: &Document, names: &Names) -> Vec<String> {
+fn effects_up_to(new: Level, document: &Document, names: &Names) -> Vec<String> {
     let rule = Rule::NEW_AGENTS_NEED_ENDORSEMENTS;
     let is_guarded =
         document.tenant().is_some_and(|tenant| tenant.endorsements > 1 && !tenant.has(rule) && new >= rule.level());
@@ -186,7 +252,20 @@ pub(crate) fn effects_up_to(new: Level, document: &Document, names: &Names) -> V
         .chain(ending_roles(document, names))
         .chain(snp_machines(document))
         .chain(created_twice(document))
+        .chain(fleets(new, document))
         .collect()
+}
+
+/// Names the fleets whose members begin to prove their instances.
+fn fleets(new: Level, document: &Document) -> Option<String> {
+    let rule = Rule::MEMBERS_PROVE_INSTANCES;
+    let tenant =
+        document.tenant().filter(|tenant| !tenant.has(rule) && new >= rule.level() && !tenant.fleets.is_empty())?;
+    Some(format!(
+        "New members of {} then get keys only with the agent of this version, so update their images first. Present members keep \
+         working, and prove their instances once they have that agent; update their gateways before it",
+        list_words(&Vec::from_iter(tenant.fleets.keys().map(|name| format!("fleet {name}"))))
+    ))
 }
 
 /// Names the keyrings and keys for which another statement with the same id can count after the upgrade.
@@ -242,9 +321,9 @@ fn ending_roles(document: &Document, names: &Names) -> Option<String> {
 }
 
 /// Waits until the nodes have raised the document, and returns its level.
-pub(crate) fn raised_level(env: &Env, held: &mut FetchedDocument) -> Level {
+pub(crate) fn raised_level(env: &Env, held: &mut FetchedDocument, target: Level) -> Level {
     let until = env.platform.instant() + RAISE_TIMEOUT;
-    while held.document.blocks().level() < LEVEL && env.platform.instant() < until {
+    while held.document.blocks().level() < target && env.platform.instant() < until {
         env.platform.sleep(Duration::from_millis(200));
         if held.reread(env).is_err() {
             break;

@@ -68,6 +68,13 @@ pub struct Affected {
     pub paths: Vec<String>,
 }
 
+impl Affected {
+    pub(crate) fn of(tenant: &TenantState, AccessChange { instance, agent, client, keys }: AccessChange) -> Self {
+        let paths = keys.iter().take(NAMED_KEYS).map(|key| key_path(tenant, key)).collect();
+        Self { instance, agent, client, keys, paths }
+    }
+}
+
 /// The two states of a change. Comparing them can take seconds, and needs no document.
 #[derive(Debug)]
 pub struct Preview {
@@ -93,10 +100,7 @@ impl Preview {
             self.steps.iter().filter_map(|step| affected_scope(before.tenant(), step)).collect();
         let AccessChanges { loses, gains, loses_without_receipt, complete, .. } =
             AccessChanges::between(&before, &after, &scopes, now, &ApprovalLogs::default());
-        let affected = |AccessChange { instance, agent, client, keys }| {
-            let paths = keys.iter().take(NAMED_KEYS).map(|key| key_path(before.tenant(), key)).collect();
-            Affected { instance, agent, client, keys, paths }
-        };
+        let affected = |change| Affected::of(before.tenant(), change);
         let [loses, gains, loses_without_receipt] =
             [loses, gains, loses_without_receipt].map(|all| all.into_iter().map(affected).collect());
         let warnings = comparison::between(before.tenant(), &after, &self.steps);

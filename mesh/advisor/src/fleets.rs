@@ -22,6 +22,10 @@ pub const PRICE_OF_INHERITANCE: [&str; 3] = [
     "a running owner loses its key if its network fails for this long while a member with a copy asks for it",
 ];
 
+/// The risk of a waiver, for those who decide about one.
+pub const PRICE_OF_WAIVERS: &str =
+    "until then, a snapshot of the disks gets the keys on any computer that reaches the nodes";
+
 /// What admins accept with a loan.
 pub const PRICE_OF_LOANS: &str = "the machine can keep the key after the loan, and a copy of the disk has the same volume key as the original. No successor can prove that it has the disk until the running owner has marked it again";
 

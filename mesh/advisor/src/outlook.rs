@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use keymesh_mesh::custody::openings::OpeningCounts;
 use keymesh_mesh::release::{
-    Assume, QuoteStatus, RefusalReason, ReleaseRequest, RequestHistory, refusal, required_approvals,
+    Assume, Attestation, RefusalReason, ReleaseRequest, RequestHistory, refusal, required_approvals,
 };
 use keymesh_mesh::state::tenant::{ApprovalDecision, Opening};
 use keymesh_mesh::view::TenantView;
@@ -184,7 +184,7 @@ impl HypotheticalRequest<'_> {
                 attempt: None,
                 counted: counted.to_vec(),
                 used_up: Vec::new(),
-                quote: QuoteStatus::Assumed,
+                quote: Attestation::ASSUMED,
             },
             client: self.client.map(str::to_owned),
         };

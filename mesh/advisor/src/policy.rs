@@ -10,6 +10,7 @@ pub mod history;
 pub mod permits;
 mod reading;
 pub mod review;
+pub mod sharing;
 
 pub use annotations::check as check_annotations;
 pub use forbids::weakens;

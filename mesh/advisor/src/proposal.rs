@@ -410,6 +410,13 @@ impl Details {
                     self.lines.push(crate::fleets::PRICE_OF_LOANS.to_owned());
                 }
             }
+            Body::WaiveProof(waiver) => {
+                self.fact_as("subject", &waiver.subject, summary::waived(&waiver.subject));
+                if let Some(until) = waiver.until {
+                    self.fact_as("until", until, moment(until));
+                    self.lines.push(crate::fleets::PRICE_OF_WAIVERS.to_owned());
+                }
+            }
             Body::SetInheritance(rule) => {
                 let words = |after: Option<Millis>| after.map_or_else(|| "never".to_owned(), exact_span);
                 let now = tenant.inheritance.get(&rule.fleet).copied();

@@ -23,6 +23,8 @@
 //! seed: <43 characters of base64url>
 //! ```
 
+pub mod sealed;
+
 use std::fmt;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -37,6 +39,7 @@ use keymesh_wire::sign::Identity;
 
 use crate::atomic_file::AtomicFile;
 use crate::passphrase_input;
+use crate::tpm::sealing::SealError;
 
 const HEADER: &str = "keymesh identity key ";
 const VERSION: &str = "1";
@@ -142,7 +145,7 @@ pub enum KeyFileError {
     NotAKeyFile { path: PathBuf },
     #[error("{path} is the encrypted key of a node and cannot be used here; use another key file")]
     Protected { path: PathBuf },
-    #[error("key file {path} is of version {found}; this program reads version {VERSION}")]
+    #[error("key file {path} is of version {found}; this program reads versions up to {}", sealed::VERSION)]
     Version {
         path: PathBuf,
         /// The version in the file, at most 20 characters.
@@ -159,6 +162,13 @@ pub enum KeyFileError {
     },
     #[error("{path} contains a key of kind `{found}`; use one of kind `{expected}`")]
     Kind { path: PathBuf, expected: KeyKind, found: KeyKind },
+    #[error("cannot seal the agent's key to the TPM {device}: {source}; repair that, or pass --without-tpm")]
+    Seal { device: PathBuf, source: SealError },
+    #[error(
+        "the TPM {device} does not open key file {path}: {source}. If this machine has lost its TPM, move the file away, and \
+         join with a file from `keymesh machine add MACHINE --replace`"
+    )]
+    Unseal { path: PathBuf, device: PathBuf, source: SealError },
     /// Seed and public key do not match, because bits of one of them have changed.
     #[error("key file {path} is damaged: its seed does not match its public key {public}; restore it from a copy")]
     Mismatch { path: PathBuf, public: PrincipalId },
@@ -292,7 +302,8 @@ fn decode(path: &Path, kind: KeyKind, text: &[u8]) -> Result<Identity, KeyFileEr
     if !version.iter().all(u8::is_ascii_digit) {
         return Err(damaged(1, "the version and the end of the line"));
     }
-    if version != VERSION.as_bytes() {
+    let is_sealed = version == sealed::VERSION.as_bytes();
+    if version != VERSION.as_bytes() && !is_sealed {
         let found = String::from_utf8_lossy(version).chars().take(20).collect();
         return Err(KeyFileError::Version { path: path.to_owned(), found });
     }
@@ -311,15 +322,22 @@ fn decode(path: &Path, kind: KeyKind, text: &[u8]) -> Result<Identity, KeyFileEr
     let public =
         std::str::from_utf8(line(4, "public: ", expected)?).ok().and_then(|text| PrincipalId::from_text(text).ok());
     let public = public.ok_or_else(|| damaged(4, expected))?;
-    let expected = "`seed: ` and 43 characters of base64url";
-    let characters = line(5, "seed: ", expected)?;
-    if characters.len() != SEED_CHARACTERS {
-        return Err(damaged(5, expected));
-    }
-    let seed = Secret32::try_build(|out| BASE64URL_NOPAD.decode_mut(characters, out).map(|_| ()));
-    let seed = seed.map_err(|_| damaged(5, expected))?;
+    let seed = if is_sealed {
+        sealed::open(
+            path,
+            [line(5, "tpm: ", "`tpm: ` and a device")?, line(6, "sealed: ", "`sealed: ` and base64url")?],
+        )?
+    } else {
+        let expected = "`seed: ` and 43 characters of base64url";
+        let characters = line(5, "seed: ", expected)?;
+        if characters.len() != SEED_CHARACTERS {
+            return Err(damaged(5, expected));
+        }
+        Secret32::try_build(|out| BASE64URL_NOPAD.decode_mut(characters, out).map(|_| ()))
+            .map_err(|_| damaged(5, expected))?
+    };
     if lines.next().is_some() {
-        return Err(damaged(6, "the end of the file"));
+        return Err(damaged(6 + usize::from(is_sealed), "the end of the file"));
     }
 
     if found != kind {

@@ -138,7 +138,7 @@ fn reports_damage_with_its_line() {
         other => panic!("{other}"),
     };
     assert!(matches!(refusal("-----BEGIN PRIVATE KEY-----\n"), KeyFileError::NotAKeyFile { .. }));
-    assert!(matches!(refusal("keymesh identity key 3\n"), KeyFileError::Version { found, .. } if found == "3"));
+    assert!(matches!(refusal("keymesh identity key 4\n"), KeyFileError::Version { found, .. } if found == "4"));
     assert!(matches!(refusal(PROTECTED_HEADER), KeyFileError::Protected { .. }));
     assert_eq!(damaged_line(format!("{head}{public}seed: AAAA\n")), 5);
     assert_eq!(damaged_line(format!("{head}{public}")), 5);

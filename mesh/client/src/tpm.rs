@@ -4,7 +4,10 @@
 //! its endorsement keys, so they are the same each time. A secret that is sealed to one TPM cannot be opened by
 //! another.
 //!
-//! The programs are used instead of a library, so that the agent links no C code for the TPM.
+//! The programs are used instead of a library, so that the agent links no C code for the TPM. Only [`sealing`] speaks to
+//! the TPM itself.
+
+pub mod sealing;
 
 use data_encoding::HEXLOWER;
 use keymesh_wire::body::EvidenceKind;

@@ -162,6 +162,7 @@ pub fn put(state: &mut TenantState, entry: KeyEntry) {
         attributes: entry.attributes.as_deref().map(BlobHash::of),
         earlier_attributes: None,
         tenure: None,
+        is_reserved: entry.owner.is_some(),
         owner: entry.owner,
     };
     state.put_key(entry.key, Some(key));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keymesh_mesh::release::{QuoteStatus, ReleaseRequest, RequestHistory, ShownQuote};
+use keymesh_mesh::release::{Attestation, ReleaseRequest, RequestHistory, ShownQuote};
 use keymesh_mesh::view::View;
 use keymesh_wire::api::{SessionOpen, SessionOpened};
 use keymesh_wire::envelope::Verified;
@@ -22,7 +22,7 @@ pub struct Caller {
     /// The tenant the proof names.
     pub tenant: TenantId,
     /// The quote that came with the proof, which confidential machines need.
-    pub quote: QuoteStatus,
+    pub quote: Attestation,
 }
 
 impl Caller {
@@ -91,7 +91,7 @@ impl Session {
 
     /// Returns the caller. The first call verifies the session's quote; without one, `state` is not called.
     pub fn caller(&mut self, state: impl FnOnce() -> (Arc<View>, WallTime)) -> Caller {
-        let quote = self.quote.as_mut().map_or(QuoteStatus::Missing, |quote| {
+        let quote = self.quote.as_mut().map_or(Attestation::default(), |quote| {
             let (view, now) = state();
             quote.status(&view, now)
         });

@@ -51,7 +51,7 @@ use super::seats::{SeatRef, SeatSeeds};
 use super::seeds::decide_seeds;
 use super::succession::{self, Reaction};
 use super::voting::Vote;
-use crate::release::{QuoteStatus, Recorded, RequestHistory, ShownQuote};
+use crate::release::{Attestation, Recorded, RequestHistory, ShownQuote};
 use crate::view::View;
 
 /// The next step of a custodian's answer.
@@ -361,7 +361,7 @@ pub fn enrol(memory: &CustodianMemory, view: &View, request: &Verified<Enrolment
 
 /// Decides about a version that a machine generated for its own key. Refusals contain a hint, too.
 pub fn add_version(view: &View, request: &Verified<VersionRequest>, quote: Option<ShownQuote>, now: Now) -> Next {
-    let (vote, record) = decide_version(view, request, &QuoteStatus::of(quote, request.issued, view, now.wall), now);
+    let (vote, record) = decide_version(view, request, &Attestation::of(quote, request.issued, view, now.wall), now);
     record_and_vote(request.tenant, vote.map(Some), record)
 }
 

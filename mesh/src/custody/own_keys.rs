@@ -22,7 +22,7 @@ use keymesh_wire::time::{Millis, Now, WallTime};
 use super::message::{Refusal, RefusalCode};
 use super::partial::verify_capsule;
 use super::voting::{Refused, Vote, because, check_own_seat, finish, not_now, note_facts, refused, tenant_of};
-use crate::release::{QuoteStatus, RefusalReason};
+use crate::release::{Attestation, RefusalReason};
 use crate::state::authority::Rule;
 use crate::state::tenant::{Claim, TenantState, launcher_scope};
 use crate::view::{TenantView, View, releasable};
@@ -33,7 +33,7 @@ const DAY: Millis = Millis::seconds(24 * 3600);
 pub(crate) fn decide_version(
     view: &View,
     request: &VersionRequest,
-    quote: &QuoteStatus,
+    quote: &Attestation,
     now: Now,
 ) -> (Result<Vote, Refusal>, AuditRecord) {
     let mut record = AuditRecord::new(AuditKind::KeyVote, Outcome::Refused, now.wall, view.me, request.request);
@@ -45,7 +45,7 @@ pub(crate) fn decide_version(
 fn decide(
     view: &View,
     request: &VersionRequest,
-    quote: &QuoteStatus,
+    quote: &Attestation,
     now: Now,
     record: &mut AuditRecord,
 ) -> Result<Vote, Refused> {
@@ -80,7 +80,7 @@ fn decide(
 fn entitled_machine(
     tenant: &TenantView,
     request: &VersionRequest,
-    quote: &QuoteStatus,
+    quote: &Attestation,
     now: WallTime,
     record: &mut AuditRecord,
 ) -> Result<(Arc<Claim>, KeyringId), Refused> {
@@ -99,7 +99,9 @@ fn entitled_machine(
     (record.launched_by, record.keyring) = (Some(facts.launched_by.clone()), facts.own_keyring());
     quote.machine(machine)?;
     let is_cloned = || state.is_withheld(agent, &request.key, false).then_some(RefusalReason::Held);
-    let obstacle = RefusalReason::of_machine(state, &machine.claim, now).or_else(is_cloned);
+    let obstacle = RefusalReason::of_machine(state, &machine.claim, now)
+        .or_else(|| quote.doubt(state, &machine.claim, now))
+        .or_else(is_cloned);
     if let Some(reason) = obstacle.or_else(|| RefusalReason::after_restore(state)) {
         return Err(reason.into());
     }

@@ -18,7 +18,7 @@ use minicbor::bytes::ByteVec;
 use super::memory::CustodianMemory;
 use super::message::{CountRequest, CustodyMessage, LeaseRequest, SeedRequest};
 use super::{gateway, partial};
-use crate::release::{QuoteStatus, ReleaseRequest, ShownQuote};
+use crate::release::{Attestation, ReleaseRequest, ShownQuote};
 use crate::state::TenantState;
 use crate::state::authority::Rule;
 use crate::view::View;
@@ -107,7 +107,7 @@ impl CustodyRequest {
             | Self::Version(..)
             | Self::Disk(..) => return None,
         };
-        release.remembered.quote = QuoteStatus::of(quote.clone(), issued, view, now);
+        release.remembered.quote = Attestation::of(quote.clone(), issued, view, now);
         Some(release)
     }
 

@@ -26,7 +26,7 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::reason::Reason;
-use keymesh_wire::time::Now;
+use keymesh_wire::time::{Now, WallTime};
 
 pub use self::claim::{ExaminedClaim, Obstacle, examine, member};
 pub use self::sightings::MAX_GAP;
@@ -37,6 +37,7 @@ use super::memory::CustodianMemory;
 use super::message::{RefusalCode, Verdict};
 use super::partial::{fresh, refusal};
 use super::voting::{Vote, note_facts};
+use crate::release::Attestation;
 use crate::state::authority::Rule;
 use crate::state::tenant::{Claim, Key, TenantState};
 use crate::view::{View, releasable};
@@ -181,6 +182,20 @@ fn markable<'s>(state: &'s TenantState, machine: &Claim, key: &KeyId) -> Option<
     let key = state.keys.get(key).filter(|key| key.is_owned_by(&machine.facts) && releasable(key.state))?;
     let is_revoked = state.denial_of(&machine.agent, &machine.facts.instance).is_some();
     (!is_revoked && machine.facts.confidential_kind().is_none()).then_some(key)
+}
+
+/// Returns the record of the refusal if a mark may come from a copy of its machine's disk.
+pub fn refusal_of_mark(view: &View, report: &DiskReport, shown: &Attestation, now: WallTime) -> Option<AuditRecord> {
+    let (Content::Mark(signed), state) = (&report.content, view.tenant(&report.tenant)?.tenant()) else { return None };
+    // Any member can forward a mark, so the proof has to be that of the mark's own machine.
+    let machine = member(state, &signed.mark.agent)?;
+    let reason = shown.doubt(state, &machine, now)?;
+    let mut record = AuditRecord::new(AuditKind::Transfer, Outcome::Refused, now, view.me, report.request);
+    (record.tenant, record.asker, record.key) = (Some(state.tenant), Some(report.agent), Some(signed.mark.key));
+    note_facts(&mut record, &machine.facts);
+    record.launched_by = Some(machine.facts.launched_by.clone());
+    record.refuse(reason.cause(), format!("the disk was not marked: {reason}"));
+    Some(record)
 }
 
 /// Returns true if a mark is newer than the one that counts.

@@ -116,11 +116,11 @@ impl TestFleet {
         test
     }
 
-    pub(super) fn raise_to_level_6(&mut self) {
-        self.mesh.tenant.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(Level(6)));
+    pub(super) fn raise_to(&mut self, level: Level) {
+        self.mesh.tenant.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(level));
         self.block();
         self.blocks += 1;
-        self.mesh.agree_on(self.blocks, BlockMessage::Raise { ballot: 0, level: Level(6) });
+        self.mesh.agree_on(self.blocks, BlockMessage::Raise { ballot: 0, level });
     }
 
     /// Leaves the custodians only what their audit logs show.
@@ -173,8 +173,10 @@ impl TestFleet {
 
     /// Returns a request whose evidence `pieces` makes for the challenge.
     pub(super) fn request_with(&self, agent: &str, pieces: impl FnOnce(&Challenge) -> Vec<Piece>) -> EnrolmentRequest {
-        let (tenant, application) =
-            (self.mesh.tenant_id(), Application { fleet: self.fleet.name.clone(), nonce: nonce("fresh") });
+        let (tenant, application) = (
+            self.mesh.tenant_id(),
+            Application { fleet: self.fleet.name.clone(), nonce: nonce("fresh"), promise: None },
+        );
         EnrolmentRequest {
             suite: Suite::V1,
             tenant,

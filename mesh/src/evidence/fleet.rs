@@ -8,6 +8,7 @@
 
 use keymesh_wire::body::{EvidenceKind, FleetCloud};
 use keymesh_wire::evidence::Piece;
+use keymesh_wire::proof::fresh_kind;
 use keymesh_wire::time::Millis;
 use serde::Deserialize;
 
@@ -45,11 +46,7 @@ impl<'e> FleetEvidence<'e> {
     /// Returns `None` if the piece is missing that covers the challenge in this cloud.
     pub fn of(evidence: &'e Evidence, cloud: &FleetCloud) -> Option<Self> {
         let Evidence::Pieces(pieces) = evidence else { return None };
-        let kind = match cloud {
-            FleetCloud::Aws(_) => EvidenceKind::OidcToken,
-            FleetCloud::Gcp(_) => EvidenceKind::GcpIdentityToken,
-            FleetCloud::Azure => EvidenceKind::AzureAttestedDocument,
-        };
+        let kind = fresh_kind(cloud.provider())?;
         Some(Self { pieces, fresh: pieces.iter().find(|piece| piece.kind == kind && !piece.parts.is_empty())? })
     }
 
@@ -77,6 +74,27 @@ impl<'e> FleetEvidence<'e> {
             expected.within(facts.pending, facts.pending.plus(MAX_AGE))?;
         }
         Ok(facts)
+    }
+}
+
+/// Returns the instance that one fresh piece proves. `claims` are the verified ones of a token.
+///
+/// # Errors
+/// [`EvidenceError`].
+pub(crate) fn proved_instance(
+    piece: &Piece,
+    claims: Option<InstanceClaims>,
+    roots: &EvidenceRoots,
+    expected: &EvidenceExpectation,
+) -> Result<String, EvidenceError> {
+    match claims {
+        Some(claims) if piece.kind == EvidenceKind::OidcToken => {
+            about_aws_instance(claims.aws)?.about.ok_or(EvidenceError::NoInstance)
+        }
+        claims => {
+            let evidence = FleetEvidence { pieces: std::slice::from_ref(piece), fresh: piece };
+            Ok(evidence.verify(claims, roots, expected)?.instance)
+        }
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::cell::OnceCell;
 
-use cedar_policy::{Authorizer, Decision, PolicySet, Request, Response};
+use cedar_policy::{Authorizer, Decision, PolicyId, PolicySet, Request, Response};
 use keymesh_wire::right::AccessTerms;
 
-use super::request::{self, Action, Subject, Target};
+use super::request::{self, Action, Permits, Subject, Target};
 use super::{Policy, PolicyError};
 
 /// Stack size for an evaluation, in bytes. It is more than the deepest policy needs, because an evaluation that runs
@@ -24,6 +24,8 @@ pub enum Answer<'p> {
     Forbids(&'p str),
     /// A permit applies and no forbid does.
     Permits(Permit<'p>),
+    /// Only permits apply that do not share a reserved key. Contains the label of the first one.
+    Unmarked(&'p str),
     /// Neither a permit nor a forbid applies.
     Nothing,
 }
@@ -54,13 +56,13 @@ impl<'r> CedarRequest<'r> {
     }
 
     /// Evaluates a policy.
-    pub fn answer_of<'p>(&self, policy: &'p Policy) -> Answer<'p> {
+    pub fn answer_of<'p>(&self, policy: &'p Policy, permits: Permits) -> Answer<'p> {
         if let Some(error) = policy.unreadable_because() {
             return Answer::Unreadable(error);
         }
-        let plain = answer(policy, &self.evaluate(&policy.plain));
+        let plain = answer(policy, &self.evaluate(&policy.plain), permits);
         let Some(claim_readers) = &policy.claim_readers else { return plain };
-        match (plain, answer(policy, &self.evaluate_with_claims(claim_readers))) {
+        match (plain, answer(policy, &self.evaluate_with_claims(claim_readers), permits)) {
             (failed @ Answer::Fails(_), _) | (_, failed @ Answer::Fails(_)) => failed,
             (forbidden @ Answer::Forbids(_), _) | (_, forbidden @ Answer::Forbids(_)) => forbidden,
             // Only forbids read claims.
@@ -87,14 +89,20 @@ impl<'r> CedarRequest<'r> {
     }
 }
 
-fn answer<'p>(policy: &'p Policy, response: &Response) -> Answer<'p> {
+fn answer<'p>(policy: &'p Policy, response: &Response, permits: Permits) -> Answer<'p> {
     if let Some(failure) = response.diagnostics().errors().map(ToString::to_string).min() {
         return Answer::Fails(failure);
     }
     // The first rule in the text among those that decided.
-    let rule = response.diagnostics().reason().filter_map(|id| policy.rule(id)).min().map(|(_, label)| label);
-    match (response.decision(), rule) {
-        (Decision::Allow, Some(rule)) => {
+    let first = |counts: &dyn Fn(&PolicyId) -> bool| {
+        let rules = response.diagnostics().reason().filter(|id| counts(id));
+        rules.filter_map(|id| policy.rule(id)).min().map(|(_, label)| label)
+    };
+    match (response.decision(), first(&|_| true)) {
+        (Decision::Allow, Some(any)) => {
+            let Some(rule) = first(&|id| permits == Permits::All || policy.shares(id)) else {
+                return Answer::Unmarked(any);
+            };
             let demands = response.diagnostics().reason().map(|id| policy.demand(id));
             Answer::Permits(Permit { rule, demand: demands.fold(AccessTerms::default(), AccessTerms::and) })
         }

@@ -36,6 +36,21 @@ impl Action {
     }
 }
 
+/// The permits that can give a machine a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Permits {
+    All,
+    /// Only those with the annotation [`super::SHARED`].
+    Sharing,
+}
+
+impl Permits {
+    /// Returns the permits for a machine that `owns` or has borrowed the key, or for another one.
+    pub fn for_key(is_reserved: bool, owns: bool) -> Self {
+        if is_reserved && !owns { Self::Sharing } else { Self::All }
+    }
+}
+
 /// A request in plain values, for callers that evaluate it once.
 #[derive(Debug, Clone, Copy)]
 pub struct PolicyRequest<'a> {
@@ -61,12 +76,18 @@ pub struct PolicyRequest<'a> {
     pub client: Option<&'a str>,
     /// True if the instance is the key's owner.
     pub is_owner: bool,
+    /// True if the key [is reserved](crate::state::TenantState::is_reserved) for its owner.
+    pub is_reserved: bool,
 }
 
 impl PolicyRequest<'_> {
     /// Returns the value of `context.owns`. The clients of a gateway do not own its keys.
     pub fn owns(&self) -> bool {
         self.is_owner && self.client.is_none()
+    }
+
+    pub fn permits(&self) -> Permits {
+        Permits::for_key(self.is_reserved, self.owns())
     }
 
     /// Prepares the instance for evaluation.

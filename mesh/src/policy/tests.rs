@@ -42,6 +42,7 @@ fn request(facts: &InstanceFacts) -> PolicyRequest<'_> {
         receipt: true,
         client: None,
         is_owner: false,
+        is_reserved: false,
     }
 }
 

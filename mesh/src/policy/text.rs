@@ -19,6 +19,9 @@ use super::schema::{ATTRIBUTES, VALIDATORS};
 /// Maximum number of policies in one text.
 pub(crate) const MAX_POLICIES: usize = 256;
 
+/// The annotation of a permit that gives keys to other machines than their owners and borrowers.
+pub const SHARED: &str = "shared";
+
 /// Stack for parsing and validating, in bytes: several times what the deepest text within these bounds needs in a debug
 /// build. It is guaranteed because the validator gives up when its stack runs low, and whether a text is valid must not
 /// depend on the calling thread.
@@ -45,6 +48,7 @@ struct Rule {
     position: usize,
     label: String,
     demand: AccessTerms,
+    shares: bool,
 }
 
 impl Policy {
@@ -113,6 +117,11 @@ impl Policy {
     /// Returns the terms that a permit sets for agents that receive a key through it.
     pub(super) fn demand(&self, id: &PolicyId) -> AccessTerms {
         self.rules.get(id).map(|rule| rule.demand).unwrap_or_default()
+    }
+
+    /// Returns true if a permit is marked as sharing. With a value, such as `"false"`, the annotation marks nothing.
+    pub fn shares(&self, id: &PolicyId) -> bool {
+        self.rules.get(id).is_some_and(|rule| rule.shares)
     }
 
     /// Returns the permits and forbids.
@@ -185,7 +194,7 @@ impl Rule {
             Some(name) if !name.is_empty() => format!("{kind} `{}`", excerpt(name)),
             _ => format!("{kind} {}", position + 1),
         };
-        Self { position, label, demand: terms_of(policy) }
+        Self { position, label, demand: terms_of(policy), shares: policy.annotation(SHARED) == Some("") }
     }
 }
 

@@ -3,6 +3,8 @@
 //! The host of such a machine can copy the agent's key from the disk. So a machine that enrolled with a quote gets nothing
 //! without another quote of the same kind. That quote covers the signed request, and so the one-time key that the answer is
 //! sealed to. Policies then read its measurements instead of those of the enrolment.
+//!
+//! The [proof of a fleet's member](super::proof) travels in the same field of a request.
 
 use std::sync::Arc;
 
@@ -11,31 +13,40 @@ use keymesh_wire::envelope::{Signable, Verified};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::ids::{PrincipalId, TenantId};
+use keymesh_wire::proof::InstanceProof;
 use keymesh_wire::time::WallTime;
 use keymesh_wire::{codec, limits};
 
 use super::RefusalReason;
+use super::proof::ProofStatus;
 use crate::evidence::tdx::Exception;
 use crate::evidence::{EvidenceExpectation, EvidenceRoots, verify_quote};
-use crate::state::tenant::Claim;
+use crate::state::tenant::{Claim, TenantState};
 use crate::view::{BoundAgent, TenantView, View};
+
+/// What a request has shown about the machine that sent it. The default is nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Attestation {
+    quote: QuoteStatus,
+    proof: ProofStatus,
+}
 
 /// The result of verifying the quote that came with a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum QuoteStatus {
+enum QuoteStatus {
     /// There is none, or the machine needs none.
     #[default]
     Missing,
     /// It is invalid, for this reason.
     Invalid(Arc<str>),
     Valid(Arc<ValidQuote>),
-    /// The request is hypothetical, and the machine is assumed to show the measurements of its enrolment.
+    /// The request is hypothetical.
     Assumed,
 }
 
 /// A machine with the measurements that a quote has proved.
 #[derive(Debug, PartialEq, Eq)]
-pub struct ValidQuote {
+struct ValidQuote {
     enrolled: Arc<Claim>,
     /// Kept, so that all releases of a session share the machine's preparation for policies.
     current: BoundAgent,
@@ -50,6 +61,8 @@ pub struct ShownQuote {
     bytes: Vec<u8>,
     /// The last result, with what the tenant trusted then, and the number of its exceptions that had not ended.
     verified: Option<(EvidenceRoots, usize, QuoteStatus)>,
+    /// A valid proof lasts for its session. An invalid one is verified again, because the issuer's keys may have arrived.
+    proof: ProofStatus,
 }
 
 impl ShownQuote {
@@ -63,19 +76,38 @@ impl ShownQuote {
         quote: Option<&[u8]>,
     ) -> Result<Option<Self>, WireError> {
         let Some(bytes) = quote else { return Ok(None) };
-        if bytes.len() > limits::EVIDENCE_BYTES {
-            let what =
-                format!("the quote has {} bytes, but at most {} are possible", bytes.len(), limits::EVIDENCE_BYTES);
+        if bytes.len() > limits::QUOTE_BYTES {
+            let what = format!("the quote has {} bytes, but at most {} are possible", bytes.len(), limits::QUOTE_BYTES);
             return Err(WireError::new(Code::Malformed, what));
         }
         let (agent, challenge) = (request.signer(), Challenge::of_request(request));
-        Ok(Some(Self { tenant, agent, challenge, bytes: bytes.to_vec(), verified: None }))
+        Ok(Some(Self { tenant, agent, challenge, bytes: bytes.to_vec(), verified: None, proof: ProofStatus::Missing }))
     }
 
-    /// Verifies the quote if its agent needs one. Later calls cost nothing, until the tenant trusts other files or an
-    /// exception ends.
-    pub fn status(&mut self, view: &View, now: WallTime) -> QuoteStatus {
-        let Some(tenant) = view.tenant(&self.tenant) else { return QuoteStatus::Missing };
+    /// Returns the bytes, for a node that forwards the request.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Verifies the quote and the proof if its agent needs them.
+    pub fn status(&mut self, view: &View, now: WallTime) -> Attestation {
+        let Some(tenant) = view.tenant(&self.tenant) else { return Attestation::default() };
+        if !matches!(self.proof, ProofStatus::Valid(_)) {
+            let mut bindings = tenant.agents.get(&self.agent).into_iter().flat_map(|bound| bound.values());
+            let shown = bindings.find(|bound| bound.claim.facts.fleet().is_some()).zip(self.decode_proof());
+            let verified = shown
+                .map(|(member, proof)| ProofStatus::of((view, tenant), &member.claim, &proof, &self.challenge, now));
+            self.proof = verified.unwrap_or_default();
+        }
+        Attestation { quote: self.quote_status((view, tenant), now), proof: self.proof.clone() }
+    }
+
+    fn decode_proof(&self) -> Option<InstanceProof> {
+        codec::decode(&self.bytes, limits::QUOTE_BYTES).ok()
+    }
+
+    /// Verifies the quote. Later calls cost nothing, until the tenant trusts other files or an exception ends.
+    fn quote_status(&mut self, (view, tenant): (&View, &TenantView), now: WallTime) -> QuoteStatus {
         let exceptions = Exception::in_force(tenant.evidence.of(EvidenceKind::TdxQuote), now).count();
         if let Some((roots, earlier, status)) = &self.verified
             && *roots == tenant.evidence
@@ -83,52 +115,71 @@ impl ShownQuote {
         {
             return status.clone();
         }
-        let Some((kind, enrolled)) = confidential_binding(tenant, &self.agent) else { return QuoteStatus::Missing };
-        let expected = tenant.expectation(self.challenge.clone(), now, view.clock_tolerance);
-        let expected = EvidenceExpectation { is_enrolled: true, ..expected };
-        let piece = codec::decode::<Piece>(&self.bytes, limits::EVIDENCE_BYTES).map_err(|error| error.to_string());
-        let measured = piece.and_then(|piece| match piece.kind {
-            found if found != kind => Err(format!("it is of kind {found}, but the machine enrolled with {kind}")),
-            _ => verify_quote(&piece, &enrolled.facts.instance, &tenant.evidence, &expected)
-                .map_err(|error| error.to_string()),
-        });
-        let status = match measured {
-            Ok(measured) => {
-                let current = with_measured(enrolled, &measured);
-                QuoteStatus::Valid(Arc::new(ValidQuote { enrolled: enrolled.clone(), current }))
-            }
+        let Some(binding) = confidential_binding(tenant, &self.agent) else { return QuoteStatus::Missing };
+        let piece = match self.decode_proof() {
+            Some(proof) => proof.quote.ok_or_else(|| "it is missing".to_owned()),
+            None => codec::decode(&self.bytes, limits::EVIDENCE_BYTES).map_err(|error| error.to_string()),
+        };
+        let status = match piece.and_then(|piece| self.measure((view, tenant), binding, &piece, now)) {
+            Ok(valid) => QuoteStatus::Valid(Arc::new(valid)),
             Err(reason) => QuoteStatus::Invalid(reason.into()),
         };
         self.verified.insert((tenant.evidence.clone(), exceptions, status)).2.clone()
     }
+
+    /// Verifies the quote of a machine that `enrolled` with one of this kind.
+    fn measure(
+        &self,
+        (view, tenant): (&View, &TenantView),
+        (kind, enrolled): (EvidenceKind, &Arc<Claim>),
+        piece: &Piece,
+        now: WallTime,
+    ) -> Result<ValidQuote, String> {
+        if piece.kind != kind {
+            return Err(format!("it is of kind {}, but the machine enrolled with {kind}", piece.kind));
+        }
+        let expected = tenant.expectation(self.challenge.clone(), now, view.clock_tolerance);
+        let expected = EvidenceExpectation { is_enrolled: true, ..expected };
+        let measured = verify_quote(piece, &enrolled.facts.instance, &tenant.evidence, &expected);
+        let current = with_measured(enrolled, &measured.map_err(|error| error.to_string())?);
+        Ok(ValidQuote { enrolled: enrolled.clone(), current })
+    }
 }
 
-impl QuoteStatus {
-    /// Returns the status of the quote that came with a single request, signed at `issued`. A request that is too old is refused
-    /// anyway, so replaying it causes no verification.
+impl Attestation {
+    /// That of a hypothetical request, which comes from the enrolled instance, and shows the measurements of its enrolment.
+    pub const ASSUMED: Self = Self { quote: QuoteStatus::Assumed, proof: ProofStatus::Assumed };
+
+    /// Returns what came with a single request, signed at `issued`. A request that is too old is refused anyway, so replaying it
+    /// causes no verification.
     pub fn of(shown: Option<ShownQuote>, issued: WallTime, view: &View, now: WallTime) -> Self {
         let shown = shown.filter(|_| issued.distance(now) <= view.clock_tolerance);
-        shown.map_or(Self::Missing, |mut shown| shown.status(view, now))
+        shown.map_or_else(Self::default, |mut shown| shown.status(view, now))
     }
 
-    /// Returns false if `agent` is a confidential machine of the tenant, and this is not its valid quote.
+    /// Returns false if `agent` is a confidential machine of the tenant, and this lacks its valid quote.
     pub fn is_enough_for(&self, tenant: &TenantView, agent: &PrincipalId) -> bool {
-        matches!(self, Self::Valid(_)) || confidential_binding(tenant, agent).is_none()
+        matches!(self.quote, QuoteStatus::Valid(_)) || confidential_binding(tenant, agent).is_none()
+    }
+
+    /// Returns the reason why the request may come from a copy of this machine's disk.
+    pub(crate) fn doubt(&self, state: &TenantState, machine: &Claim, now: WallTime) -> Option<RefusalReason> {
+        self.proof.obstacle(state, machine, now)
     }
 
     /// Returns the machine as policies see it in this request.
     pub(crate) fn machine(&self, bound: &BoundAgent) -> Result<BoundAgent, RefusalReason> {
         let facts = &bound.claim.facts;
         let Some(kind) = facts.confidential_kind() else { return Ok(bound.clone()) };
-        match self {
-            Self::Assumed => Ok(bound.clone()),
-            Self::Valid(quote) if quote.enrolled.facts == *facts => Ok(quote.current.clone()),
+        match &self.quote {
+            QuoteStatus::Assumed => Ok(bound.clone()),
+            QuoteStatus::Valid(quote) if quote.enrolled.facts == *facts => Ok(quote.current.clone()),
             // Custodians of another root may have bound the machine at another time.
-            Self::Valid(quote) if quote.enrolled.facts.confidential_kind() == Some(kind) => {
+            QuoteStatus::Valid(quote) if quote.enrolled.facts.confidential_kind() == Some(kind) => {
                 Ok(with_measured(&bound.claim, measured(&quote.current.claim.facts)))
             }
-            Self::Valid(_) | Self::Missing => Err(RefusalReason::NoQuote { kind }),
-            Self::Invalid(reason) => Err(RefusalReason::InvalidQuote(reason.to_string())),
+            QuoteStatus::Valid(_) | QuoteStatus::Missing => Err(RefusalReason::NoQuote { kind }),
+            QuoteStatus::Invalid(reason) => Err(RefusalReason::InvalidQuote(reason.to_string())),
         }
     }
 }

@@ -28,6 +28,14 @@ pub enum RefusalReason {
     /// The quote of a confidential machine is invalid.
     #[error("the machine's fresh quote is invalid: {0}")]
     InvalidQuote(String),
+    /// The machine has to prove its instance, but the request does not.
+    #[error(
+        "the request has no proof of its instance; either the machine got no evidence from its cloud, or its disk was copied"
+    )]
+    NoProof,
+    /// The proof of the machine's instance is invalid.
+    #[error("the proof of the instance is invalid: {0}")]
+    InvalidProof(String),
     /// The tenant has no key with this id.
     #[error("no such key")]
     NoKey,
@@ -81,6 +89,9 @@ pub enum RefusalReason {
     /// A gateway asks for a key without naming a client.
     #[error("the machine is a gateway of this keyring, and gets its keys only for a registered client")]
     OnlyForClients,
+    /// A machine asks for a key of gateways' clients without naming a client.
+    #[error("the key belongs to clients of gateways, and is released only for them")]
+    KeyOfClients,
     /// The state of the key forbids all releases.
     #[error("the key is {}", format!("{0:?}", .0).to_lowercase())]
     State(KeyState),
@@ -133,6 +144,9 @@ impl RefusalReason {
             Self::NotBound => Reason::NotEnrolled,
             Self::NoQuote { .. } => Reason::QuoteMissing,
             Self::InvalidQuote(_) => Reason::QuoteInvalid,
+            Self::NoProof => Reason::ProofMissing,
+            Self::InvalidProof(_) => Reason::ProofInvalid,
+            Self::KeyOfClients => Reason::KeyOfClients,
             Self::NoKey => Reason::NoKey,
             Self::NoKeyring => Reason::NoKeyring,
             Self::Revoked { .. } => Reason::Revoked,
@@ -225,6 +239,7 @@ mod tests {
                 OtherScope { launcher_scope: Scope::Tenant },
                 NoClient { client: name() },
                 OnlyForClients,
+                KeyOfClients,
                 State(KeyState::Suspended),
                 State(KeyState::Compromised),
                 State(KeyState::Destroyed),

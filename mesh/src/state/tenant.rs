@@ -69,6 +69,7 @@ mod tenures;
 mod unused;
 mod update;
 mod visibility;
+mod waivers;
 
 #[cfg(test)]
 pub(crate) use replaced_roots::RootUsage;
@@ -116,7 +117,7 @@ pub use fleets::{Fleet, Fleets};
 pub(crate) use generations::UnusableGeneration;
 pub(in crate::state) use generations::check_seal;
 pub use generations::{GenerationState, RotationDue};
-pub use header_copies::HeaderCopies;
+pub use header_copies::{HeaderCopies, StoredHeader};
 pub(crate) use histories::Histories;
 pub use histories::History;
 pub use keys::{DESTROY_DELAY, Key, KeyVersion};
@@ -266,6 +267,12 @@ pub struct TenantState {
     /// All machines that were ever named as gateways of a keyring's clients.
     #[serde(skip_serializing_if = "OrdMap::is_empty")]
     pub gateways: OrdMap<KeyringId, BTreeSet<PrincipalId>>,
+    /// All keys that the registration of a client has ever named.
+    #[serde(skip)]
+    pub(in crate::state) keys_of_clients: OrdSet<KeyId>,
+    /// All keys that have ever been a client's secret access key, or have encrypted its index.
+    #[serde(skip)]
+    pub(in crate::state) credentials_of_clients: OrdSet<KeyId>,
     /// Trusted roots for evidence, by SHA-256.
     pub evidence_roots: BTreeMap<BlobHash, (EvidenceKind, Vec<u8>)>,
     /// Those of them that rest only on the word of a `certificate-renewer`. Fleets do not use them.
@@ -276,6 +283,9 @@ pub struct TenantState {
     /// The fleets whose members inherit keys, each with the time for which an owner must be silent.
     #[serde(skip_serializing_if = "is_default")]
     pub inheritance: BTreeMap<String, Millis>,
+    /// The machines and fleets that need not prove their instances, each with the end of that.
+    #[serde(serialize_with = "as_pairs", skip_serializing_if = "is_default")]
+    pub waivers: BTreeMap<keymesh_wire::body::Subject, WallTime>,
     /// The custodians' votes on instances, without the former members of fleets ([`TenantState::enrolment`]).
     pub enrolments: OrdMap<String, Arc<Enrolment>>,
     /// Launch tickets that custodians voted on, with the instances and the voters.

@@ -82,6 +82,7 @@ pub fn with_request<T>(
         receipt: true,
         client: None,
         is_owner: key.is_held_by(facts, now),
+        is_reserved: state.is_reserved(&key),
     }))
 }
 

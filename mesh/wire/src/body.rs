@@ -36,7 +36,7 @@ pub use change::{ChangeProposal, Step, Target};
 pub(crate) use check::BodyError;
 pub use client::{ClientOperation, ClientProtocol, ClientRevocation, Credential, NewAttributes, NewClient};
 pub use epoch::{EpochMessage, EpochRef, EpochStatement, Reshare, Transcript};
-pub use fleet::{FleetCloud, KeyVote, NewFleet, OwnKey, VoteTerm, fleet_of_launcher, launcher_of_fleet};
+pub use fleet::{FleetCloud, KeyVote, NewFleet, OwnKey, ProofWaiver, VoteTerm, fleet_of_launcher, launcher_of_fleet};
 pub use instance::{
     EnrolmentVote, EvidenceKind, EvidenceRoot, FurtherFacts, InstanceFacts, InstanceName, ReplacedAgents, Revocation,
     Subject,
@@ -364,6 +364,10 @@ pub enum Body {
     /// Reports that another machine than its owner gets this key.
     #[n(110)]
     ReportUse(#[n(0)] KeyId),
+    /// Proposes that members get keys without proving their instances until a time, which takes effect by endorsements and needs no
+    /// block. One admin can end that.
+    #[n(111)]
+    WaiveProof(#[n(0)] ProofWaiver),
 }
 
 /// A person who signs statements.

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::body::{InstanceFacts, Owner, SignedMark, TenureId};
-use crate::codec::base64;
+use crate::codec::{base64, base64_option};
 use crate::envelope::{Signable, Verified};
 use crate::ids::{BlobHash, KeyId, PrincipalId, RequestId, TenantId};
 use crate::sign::{Identity, SIGNATURE_BYTES};
@@ -210,11 +210,14 @@ pub struct SendReport {
     /// The envelope of a [`DiskReport`].
     #[serde(with = "base64")]
     pub report: Vec<u8>,
+    /// The member's [`crate::proof::InstanceProof`], which only a mark needs.
+    #[serde(default, with = "base64_option", skip_serializing_if = "Option::is_none")]
+    pub quote: Option<Vec<u8>>,
 }
 
 impl From<&Verified<DiskReport>> for SendReport {
     fn from(report: &Verified<DiskReport>) -> Self {
-        Self { report: report.bytes().to_vec() }
+        Self { report: report.bytes().to_vec(), quote: None }
     }
 }
 

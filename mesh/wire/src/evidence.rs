@@ -94,7 +94,18 @@ impl Challenge {
         hash.update(tenant.as_bytes());
         hash.update(application.nonce.as_bytes());
         hash.update(agent.as_bytes());
+        // No name of a fleet has a space. A node that has the agent's key must not turn a renewal into a promise.
+        hash.update(if application.promise.is_some() { "promise " } else { "" });
         hash.update(&application.fleet);
+        Self::of_enrolment(hash)
+    }
+
+    /// Computes the challenge with which a member proves its instance. `key` is the one in [`crate::proof::InstanceProof`].
+    pub fn of_instance(agent: &PrincipalId, key: &PrincipalId) -> Self {
+        let mut hash = Sha256::new();
+        hash.update(b"keymesh instance challenge v1");
+        hash.update(agent.as_bytes());
+        hash.update(key.as_bytes());
         Self::of_enrolment(hash)
     }
 

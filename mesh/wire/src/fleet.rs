@@ -9,6 +9,7 @@ use crate::envelope::Signable;
 use crate::ids::{KeyId, KeyringId, Nonce, PrincipalId, RequestId, RootId, TenantId, VersionId};
 use crate::limits;
 use crate::masks::SetKeys;
+use crate::proof::{Promise, ProofDuty};
 use crate::suite::Suite;
 use crate::time::WallTime;
 
@@ -38,6 +39,9 @@ pub struct Application {
     /// A random value, so that no cache of the cloud returns old evidence.
     #[n(1)]
     pub nonce: Nonce,
+    /// Present if the member asks that its requests need a proof from now on. Nodes below level 7 cannot read it.
+    #[n(2)]
+    pub promise: Option<Promise>,
 }
 
 /// A machine's membership in its fleet, as one node reports it.
@@ -46,6 +50,9 @@ pub struct FleetMembership {
     /// An enrolment from this time on renews it. An earlier one changes nothing.
     pub renews: WallTime,
     pub until: WallTime,
+    /// Absent below level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<ProofDuty>,
 }
 
 /// The response to `GET /v1/sealing-keys`: all that a machine needs to seal a version in its keyring.
@@ -118,7 +125,7 @@ pub struct AddOwnVersion {
     /// The envelope of a [`VersionRequest`].
     #[serde(with = "base64")]
     pub request: Vec<u8>,
-    /// The quote of a confidential machine for this request.
+    /// The quote of a confidential machine, or the proof of a member, for this request.
     #[serde(default, with = "base64_option", skip_serializing_if = "Option::is_none")]
     pub quote: Option<Vec<u8>>,
 }

@@ -153,6 +153,10 @@ impl Body {
             Self::DeclareUnused(all)  => ("declare-unused",       6, Single,   AtOnce,    Free,    Lifted(all)),
             Self::ReportNeed(one)     => ("report-need",          6, Single,   AtOnce,    Free,    Lifted(std::slice::from_ref(one))),
             Self::ReportUse(key)      => ("report-use",           6, Single,   AtOnce,    Free,    Key(*key)),
+
+            Self::WaiveProof(waiver) if waiver.until.is_none()
+                                      => ("waive-proof",          7, Single,   Restricts, Pivotal, Instances),
+            Self::WaiveProof(_)       => ("waive-proof",          7, Endorsed, AtOnce,    Pivotal, Instances),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -282,6 +286,8 @@ impl Body {
             Self::DeclareUnused(_)     => (never,     stays, no,  TenantAdmin, Always),
             Self::ReportNeed(_)        => (never,     ends,  no,  Node, Always),
             Self::ReportUse(_)         => (never,     stays, no,  Node, Always),
+
+            Self::WaiveProof(_)        => (suspended, ends,  no,  TenantAdmin, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -317,6 +323,7 @@ impl Body {
             Self::TrustEvidence(root) if root.kind == EvidenceKind::OidcToken => Level(5),
             Self::TrustEvidence(root) if root.kind.is_confidential() => Level(4),
             Self::TrustEvidence(root) if root.kind > EvidenceKind::AwsInstanceIdentity => Level(2),
+            Self::VoteEnrolment(vote) if vote.term.is_some_and(|term| term.promise.is_some()) => Level(7),
             Self::VoteEnrolment(vote) if vote.term.is_some() || vote.facts.own_keyring().is_some() => Level(5),
             Self::Revoke(revocation) if matches!(revocation.subject, crate::body::Subject::Fleet(_)) => Level(5),
             // Earlier nodes would release keys to this machine without a fresh quote.
@@ -584,6 +591,7 @@ impl Body {
             | Self::DeclareUnused(_)
             | Self::ReportNeed(_)
             | Self::ReportUse(_)
+            | Self::WaiveProof(_)
             | Self::SetExpiry(_)
             | Self::ConfirmErasure(_)
             | Self::VerifyBackup(_)

@@ -41,6 +41,7 @@ pub mod moment;
 pub mod name;
 mod open;
 pub mod printable;
+pub mod proof;
 pub mod quorum;
 pub mod reason;
 pub mod receipt;

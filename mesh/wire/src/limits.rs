@@ -72,6 +72,8 @@ pub const LEASE_MIN_MS: u64 = 1000;
 pub const DATA_KEY_BYTES: usize = 64;
 /// An instance identity document from an agent, including the base64 encoding.
 pub const EVIDENCE_BYTES: usize = 16 * 1024;
+/// Maximum size of what accompanies one request: a quote, a proof of the instance, or both.
+pub const QUOTE_BYTES: usize = 2 * EVIDENCE_BYTES;
 /// One of Intel's files for TDX. They grow with each security update of a platform.
 pub const INTEL_FILE_BYTES: usize = 32 * 1024;
 /// An issuer of tokens, with its endorsed keys or its authority.

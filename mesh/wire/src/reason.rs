@@ -420,6 +420,22 @@ reasons! {
     FullQuota = "full-quota":
         "a new key would exceed a quota",
         "destroy some keys, or have admins raise the quota with `keymesh namespace quota`";
+    ProofMissing = "proof-missing":
+        "the request has no proof that it comes from the enrolled instance",
+        "if the machine sent it, update its agent, and run `keymesh-agent doctor` there; in an outage of the cloud, admins \
+        can run `keymesh machine waive-proof MACHINE`; otherwise someone has a copy of its disk, which gets no key";
+    ProofInvalid = "proof-invalid":
+        "the request's proof of its instance is invalid",
+        "if the reason in `keymesh audit` names another instance, that one has a copy of the disk, and a waiver would give it \
+        the key; if the machine itself cannot boot, have an admin compare the reason with `keymesh issuer list` and \
+        `keymesh evidence list`, and meanwhile run `keymesh machine waive-proof MACHINE`";
+    NotShared = "not-shared":
+        "another machine owns this key, and no permit that applies is marked `@shared`",
+        "have admins decide with `keymesh key assign` or `keymesh key lend`, or share it with `keymesh machine add MACHINE \
+        --key KEY`";
+    KeyOfClients = "key-of-clients":
+        "this key belongs to clients of gateways, and is released only for them",
+        "use it through a registered client, or give the machine another key";
 }
 
 impl Reason {

@@ -14,6 +14,7 @@ use sha2::{Sha256, Sha512};
 use crate::codec;
 use crate::evidence::{Challenge, Processor};
 use crate::ids::PrincipalId;
+use crate::proof::{InstanceProof, Prover};
 use crate::sealing::SealingSecret;
 use crate::secret::{Secret32, wipe_stack_after};
 
@@ -31,13 +32,15 @@ pub struct Identity {
     sealing: Option<Secret32>,
     /// The processor that confirms each request, for the agent of a confidential machine.
     processor: Option<Arc<dyn Processor>>,
+    /// Proves the instance with each request, for the agent of a fleet's member.
+    prover: Option<Arc<dyn Prover>>,
 }
 
 impl Identity {
     /// Creates the identity that belongs to `seed`.
     pub fn from_seed(seed: Secret32) -> Self {
         let public = VerifyingKey::from(&ExpandedSecretKey::from(seed.expose_secret()));
-        Self { seed, public, sealing: None, processor: None }
+        Self { seed, public, sealing: None, processor: None, prover: None }
     }
 
     /// Creates the identity that belongs to `seed`, with its own sealing key. Someone who learns the seed can then sign,
@@ -49,6 +52,12 @@ impl Identity {
     /// Returns the identity of a confidential machine, whose requests count only with a quote of this processor.
     pub fn with_processor(self, processor: Arc<dyn Processor>) -> Self {
         Self { processor: Some(processor), ..self }
+    }
+
+    /// Returns a copy of an agent's identity whose requests also prove the machine's instance.
+    pub fn with_prover(&self, prover: Arc<dyn Prover>) -> Self {
+        let seed = Secret32::build(|bytes| bytes.copy_from_slice(self.expose_seed()));
+        Self { seed, public: self.public, sealing: None, processor: self.processor.clone(), prover: Some(prover) }
     }
 
     /// Generates a new identity.
@@ -103,7 +112,7 @@ pub trait Signer: std::fmt::Debug + Send + Sync {
     fn signature(&self, message: &[u8]) -> Result<[u8; SIGNATURE_BYTES], SigningError>;
 
     /// Returns the encoded [`crate::evidence::Piece`] that has to accompany a request with this challenge, if the signer
-    /// is a confidential machine.
+    /// is a confidential machine. A fleet's member returns an [`InstanceProof`] instead.
     ///
     /// # Errors
     /// [`SigningError`] if its processor makes no quote.
@@ -127,7 +136,11 @@ impl Signer for Identity {
     }
 
     fn quote(&self, challenge: &Challenge) -> Result<Option<Vec<u8>>, SigningError> {
-        self.processor.as_ref().map(|processor| Ok(codec::encode(&processor.quote(challenge)?))).transpose()
+        let quote = self.processor.as_ref().map(|processor| processor.quote(challenge)).transpose()?;
+        Ok(match self.prover.as_ref().and_then(|prover| prover.prove(challenge)) {
+            Some(proof) => Some(codec::encode(&InstanceProof { quote, ..proof })),
+            None => quote.as_ref().map(codec::encode),
+        })
     }
 }
 

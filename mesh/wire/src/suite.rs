@@ -30,8 +30,9 @@ pub struct Level(#[n(0)] pub u16);
 /// The level of this version. Level 2 adds the statements that make rights final, and level 3 the rules that apply once
 /// all nodes of a document have agreed on them. Level 4 changes when a copy of a key generation is confirmed.
 /// Level 5 changes what lost custodians and restores mean for earlier decisions. Level 6 limits what one admin or one
-/// stolen key can do, and lets admins endorse several decisions as one change.
-pub const LEVEL: Level = Level(6);
+/// stolen key can do, and lets admins endorse several decisions as one change. Level 7 keeps keys from snapshots, and from
+/// machines that do not own them.
+pub const LEVEL: Level = Level(7);
 
 /// The level of 0.5.0, the oldest version that works with this one. Documents below it are read, served and raised, but not
 /// administered. It does not follow [`LEVEL`], because admins have to work while they upgrade their nodes.

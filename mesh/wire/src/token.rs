@@ -21,8 +21,8 @@ pub use jws::{FormError, Token};
 use crate::body::{Issuer, IssuerKeys, KeyAddress, TokenRule};
 use crate::time::{Millis, WallTime};
 
-/// Time for which fetched keys are used if no later fetch succeeds.
-pub(crate) const KEYS_LIFETIME: Millis = Millis::seconds(24 * 3600);
+/// Time for which fetched keys are used if no later fetch succeeds, except for enrolled machines.
+pub const KEYS_LIFETIME: Millis = Millis::seconds(24 * 3600);
 
 /// The keys that one custodian or gateway has fetched.
 pub type KeysByAddress = BTreeMap<KeyAddress, Arc<FetchedKeys>>;
@@ -40,6 +40,11 @@ impl FetchedKeys {
         Self { keys, at, has_missed: AtomicBool::new(false) }
     }
 
+    /// Returns the keys, and the time of their fetch.
+    pub fn content(&self) -> (&[JsonWebKey], WallTime) {
+        (&self.keys, self.at)
+    }
+
     /// Returns true if a token named an unknown key, or found the keys too old. They should then be fetched again.
     pub fn has_missed(&self) -> bool {
         self.has_missed.load(Ordering::Relaxed)
@@ -52,6 +57,8 @@ pub struct Verifier<'v> {
     /// The trusted issuer with the name in the rule, if there is one.
     pub issuer: Option<&'v Issuer>,
     pub fetched: &'v KeysByAddress,
+    /// The maximum age of fetched keys, if there is one.
+    pub keys_last: Option<Millis>,
     pub now: WallTime,
     /// The maximum difference from the issuer's clock.
     pub tolerance: Millis,
@@ -85,7 +92,7 @@ impl Verifier<'_> {
             IssuerKeys::Endorsed(keys) => return verify_with(keys, issuer, token),
             IssuerKeys::Published(address) => self.fetched.get(address).ok_or_else(no_keys)?,
         };
-        let is_current = self.now.distance(fetched.at) < KEYS_LIFETIME;
+        let is_current = self.keys_last.is_none_or(|age| self.now.distance(fetched.at) < age);
         let result = if is_current { verify_with(&fetched.keys, issuer, token) } else { Err(no_keys()) };
         if result.as_ref().is_err_and(TokenError::is_temporary) {
             fetched.has_missed.store(true, Ordering::Relaxed);

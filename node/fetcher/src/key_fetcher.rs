@@ -31,6 +31,8 @@ type Fetched = Result<Vec<JsonWebKey>, FetchError>;
 pub struct KeyFetcher {
     settings: Arc<FetchSettings>,
     sources: BTreeMap<KeyAddress, Source>,
+    /// The keys from an earlier run whose addresses are not wanted yet.
+    stored: KeysByAddress,
     running: JoinSet<(KeyAddress, Fetched)>,
 }
 
@@ -48,7 +50,12 @@ struct Source {
 
 impl KeyFetcher {
     pub fn new(settings: FetchSettings) -> Self {
-        Self { settings: Arc::new(settings), sources: BTreeMap::new(), running: JoinSet::new() }
+        Self::with_keys(settings, KeysByAddress::new())
+    }
+
+    /// Starts with the keys of an earlier run, which count until a fetch succeeds.
+    pub fn with_keys(settings: FetchSettings, stored: KeysByAddress) -> Self {
+        Self { settings: Arc::new(settings), sources: BTreeMap::new(), stored, running: JoinSet::new() }
     }
 
     /// Collects finished fetches, forgets addresses that are not wanted, and starts the fetches that are due. Returns true if
@@ -68,7 +75,8 @@ impl KeyFetcher {
         if is_changed {
             self.sources.retain(|address, source| wanted.contains(address) || source.due.is_none());
             for address in wanted {
-                let new = Source { keys: None, due: Some(now.boot), missed: None, failure: None };
+                let new =
+                    Source { keys: self.stored.remove(address), due: Some(now.boot), missed: None, failure: None };
                 self.sources.entry(address.clone()).or_insert(new);
             }
         }
@@ -78,9 +86,8 @@ impl KeyFetcher {
 
     /// Returns the latest keys of each address. They can be too old.
     pub fn keys(&self) -> Arc<KeysByAddress> {
-        Arc::new(
-            self.sources.iter().filter_map(|(address, source)| Some((address.clone(), source.keys.clone()?))).collect(),
-        )
+        let fetched = self.sources.iter().filter_map(|(address, source)| Some((address.clone(), source.keys.clone()?)));
+        Arc::new(self.stored.clone().into_iter().chain(fetched).collect())
     }
 
     /// Returns the addresses whose last fetch failed.

@@ -29,7 +29,7 @@ pub const PATH: &str = "/etc/keymesh/gateway.toml";
 /// Default path of the state directory.
 pub(crate) const STATE: &str = "/var/lib/keymesh-gateway";
 /// Name of the agent's key among the credentials of a systemd unit.
-const CREDENTIAL: &str = "agent.key";
+pub(crate) const CREDENTIAL: &str = "agent.key";
 
 /// The version of the file that this program reads.
 pub const VERSION: u16 = 1;
@@ -48,6 +48,8 @@ pub struct Config {
     pub names: Vec<NodeName>,
     /// The key file of this machine's agent.
     pub identity: PathBuf,
+    /// The agent's own file, which differs if that is a copy for the service.
+    pub original_identity: PathBuf,
     /// The address of the cloud's metadata service, if it is not the usual one.
     pub metadata: Option<SocketAddr>,
     /// Set on a confidential machine, whose processor confirms each request.
@@ -304,12 +306,15 @@ impl Config {
         let tang = limited("tang", raw.tang).map_err(form)?;
         let confidential = agent::confidential(folder, raw.confidential, raw.tsm, raw.chip_certificate);
         let metadata = raw.metadata.as_deref().map(agent::metadata_address).transpose();
+        let own_identity = raw.identity.map(|identity| folder.join(identity));
+        let original_identity = own_identity.clone().or(agent.identity).unwrap_or_else(|| agent::IDENTITY.into());
         let config = Self {
             mesh: raw.mesh.or(agent.mesh).ok_or_else(|| missing("mesh"))?,
             tenant: raw.tenant.or(agent.tenant).ok_or_else(|| missing("tenant"))?,
             nodes,
             names,
-            identity: raw.identity.map_or_else(|| identity(agent.identity), |identity| folder.join(identity)),
+            identity: own_identity.or_else(provided_identity).unwrap_or_else(|| original_identity.clone()),
+            original_identity,
             metadata: metadata.map_err(|error| form(format!("metadata: {error}")))?.or(agent.metadata),
             confidential: confidential.map_err(form)?.or(agent.confidential),
             // `metadata` means that the agent asks its cloud for the zone.
@@ -338,11 +343,17 @@ impl Config {
     }
 }
 
-/// Returns the agent's key file, which its configuration may name. If systemd provides a copy among the service's
-/// credentials, it is that one, because only root can read the original.
-fn identity(configured: Option<PathBuf>) -> PathBuf {
-    let provided = std::env::var_os("CREDENTIALS_DIRECTORY").map(|folder| PathBuf::from(folder).join(CREDENTIAL));
-    provided.filter(|path| path.exists()).or(configured).unwrap_or_else(|| agent::IDENTITY.into())
+/// Returns the copy of the agent's key that the service has got, because only root can read the original. A sealed key is among its
+/// runtime directories, and a plain one among its credentials.
+fn provided_identity() -> Option<PathBuf> {
+    let folders = unsealed_folder().into_iter().chain(std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from));
+    folders.map(|folder| folder.join(CREDENTIAL)).find(|path| path.exists())
+}
+
+/// Returns the service's directory for the result of [`crate::unseal`].
+pub(crate) fn unsealed_folder() -> Option<PathBuf> {
+    std::env::split_paths(&std::env::var_os("RUNTIME_DIRECTORY")?)
+        .find(|folder| folder.ends_with("keymesh-gateway-key"))
 }
 
 fn limited<T>(name: &str, tables: Tables<T>) -> Result<Vec<T>, String> {

@@ -184,15 +184,14 @@ fn address_cache(config: &Config, state: &Path) -> AddressCache {
 }
 
 fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
-    let key =
-        MachineKey::load(&config.identity, config.metadata, config.confidential.as_ref()).map_err(
-            |error| match error {
-                KeyFileError::Io { path, source, .. } if source.kind() == io::ErrorKind::NotFound => {
-                    GatewayError::NotEnrolled { path }
-                }
-                error => error.into(),
-            },
-        )?;
+    let key = MachineKey::load(&config.identity, config.metadata, config.confidential.as_ref())
+        .map_err(|error| match error {
+            KeyFileError::Io { path, source, .. } if source.kind() == io::ErrorKind::NotFound => {
+                GatewayError::NotEnrolled { path }
+            }
+            error => error.into(),
+        })?
+        .copied_from(&config.original_identity);
     let state = config.state.as_path();
     let unusable = |source| GatewayError::File { path: state.to_owned(), source };
     fs::create_dir_all(state).map_err(unusable)?;
@@ -210,7 +209,7 @@ fn open_service(config: &Config) -> Result<Arc<MeshService>, GatewayError> {
         Ok(identity) => identity,
         Err(CheckError::Copy(reason)) => return Err(GatewayError::NotServed(reason.to_string())),
         // A gateway has to start while the mesh is down. A cloud that identifies machines would have responded.
-        Err(CheckError::Nodes(_)) => key.without_check().clone(),
+        Err(CheckError::Nodes(_)) => key.with_proofs(),
     };
     let service = MeshService::new(MeshSettings { mesh, tenant, identity, pool, root, state });
     service.map(Arc::new).map_err(unusable)

@@ -29,6 +29,7 @@ pub mod service;
 pub mod tang;
 pub mod tls;
 mod unknown_clients;
+pub mod unseal;
 pub mod vault;
 pub mod xks;
 

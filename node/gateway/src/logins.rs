@@ -15,7 +15,7 @@ use keymesh_wire::gateway::{LOGIN_DURATION, LoginTerms, TokenLogin};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::Millis;
-use keymesh_wire::token::{KeysByAddress, TokenError, Verifier};
+use keymesh_wire::token::{KEYS_LIFETIME, KeysByAddress, TokenError, Verifier};
 use tokio::sync::watch;
 
 use crate::service::{CallerSession, KeyService, RegisteredClient};
@@ -125,7 +125,13 @@ impl ClientLogin {
     fn verify(&self, fetched: &KeysByAddress, token: &[u8]) -> Result<TokenLogin, TokenError> {
         let LoginRule { tokens, audience, max_age } = &self.rule;
         let issuer = self.issuer.as_ref().ok_or_else(|| TokenError::Untrusted { issuer: tokens.issuer.clone() })?;
-        let verifier = Verifier { issuer: Some(issuer), fetched, now: wall(), tolerance: CLOCK_TOLERANCE };
+        let verifier = Verifier {
+            issuer: Some(issuer),
+            fetched,
+            keys_last: Some(KEYS_LIFETIME),
+            now: wall(),
+            tolerance: CLOCK_TOLERANCE,
+        };
         let claims = verifier.verify(tokens, token, audience, *max_age)?;
         Ok(TokenLogin::new(&self.rule, issuer.fingerprint(), claims.subject().unwrap_or_default()))
     }

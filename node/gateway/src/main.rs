@@ -83,6 +83,9 @@ seals new keys to the roots of that history.")]
         /// Complete commands in this shell
         shell: Shell,
     },
+    /// Open the agent's sealed key for the service, which cannot use the TPM
+    #[command(hide = true)]
+    Unseal,
     /// Write the man pages and completions that packages contain
     #[command(hide = true)]
     Man {
@@ -102,6 +105,15 @@ fn main() -> ExitCode {
             };
         }
         Some(Command::ImportVault(import)) => return import.run(),
+        Some(Command::Unseal) => {
+            let _ = keymesh_wire::hardening::harden();
+            return match Config::read(&config) {
+                Ok(config) => {
+                    keymesh_gateway::unseal::run(&config).map_or_else(|error| fail(2, &error), |()| ExitCode::SUCCESS)
+                }
+                Err(error) => fail(2, &error),
+            };
+        }
         Some(Command::Check) => (true, None),
         Some(Command::Confirm { fingerprint }) => (true, Some(fingerprint)),
         None => (false, None),

@@ -21,10 +21,11 @@ use crate::cloud::{self, Vm};
 use crate::model::{Match, Rule};
 use crate::people::nonce;
 use crate::run::Report;
-use crate::workload::owners::OWNERS;
 use crate::{draw, panics};
 
 const FLEET: &str = "web";
+/// In the end, a machine outside the fleet opens all versions that members have generated.
+const SHARED: &str = "@shared permit(principal, action, resource);";
 const TERM: Millis = Millis::seconds(240);
 
 /// A machine of the fleet.
@@ -57,13 +58,12 @@ impl Story {
         for body in [
             Body::TrustEvidence(cloud::issuer(None).to_trusted()),
             Body::SetFleet(NewFleet { term: TERM, ..cloud::fleet(FLEET, FLEET, keyring) }),
-            Body::SetPolicy(NewPolicy { scope: Scope::Keyring(keyring), text: OWNERS.into() }),
+            Body::SetPolicy(NewPolicy { scope: Scope::Keyring(keyring), text: SHARED.into() }),
         ] {
             self.decide(&body);
         }
         let world = &mut self.host.lock().world;
-        let owner = Match { owns: true, ..Match::default() };
-        world.monitor.model.policy(OWNERS, Rule { permits: vec![owner], forbids: Vec::new() });
+        world.monitor.model.policy(SHARED, Rule { permits: vec![Match::default()], forbids: Vec::new() });
         world.issuer.published.insert(1);
         (0..NODES).for_each(|node| world.fetch_keys(node));
         keyring
@@ -108,7 +108,7 @@ impl Story {
     }
 
     fn join(&mut self, machine: &Machine, circumstances: Circumstances) -> Attempt {
-        let application = Application { fleet: FLEET.into(), nonce: nonce(&mut self.rng) };
+        let application = Application { fleet: FLEET.into(), nonce: nonce(&mut self.rng), promise: None };
         let challenge = Challenge::of_fleet(&self.tenant, &application, &machine.identity.principal());
         let pool = self.pool_near_liar();
         let token = self.host.lock().world.token(machine.vm, challenge.audience());
@@ -131,8 +131,10 @@ impl Story {
         };
         let (key, pool) = (OwnedKey::Numbered { instance: machine.vm.name(), number: 1 }, self.pool_near_liar());
         let new = NewVersion { mesh: self.mesh, tenant: self.tenant, keyring, root, key, receipt: Receipt::default() };
+        let prover = self.host.lock().world.prover(machine.vm, machine.identity.principal());
+        let identity = Arc::new(machine.identity.with_prover(Arc::new(prover)));
         let (added, process) = self.host.run(circumstances.crash, |platform| {
-            keymesh_access::Agent::on(platform, pool, machine.identity.clone()).add_version(&new, &machine.known)
+            keymesh_access::Agent::on(platform, pool, identity).add_version(&new, &machine.known)
         });
         Ok(added?.map(|own| {
             let (world, version, data) =

@@ -215,9 +215,11 @@ impl Liar {
             Call::Enrol(_) if self.does(Lie::FalseTime) => {
                 let real: Enrolled = serde_json::from_slice(&door.answer(call)?).map_err(malformed)?;
                 let later = |time: WallTime| WallTime(time.0 + DAY);
-                let membership = real
-                    .membership
-                    .map(|real| FleetMembership { renews: later(real.renews), until: later(real.until) });
+                let membership = real.membership.map(|real| FleetMembership {
+                    renews: later(real.renews),
+                    until: later(real.until),
+                    ..real
+                });
                 json(Enrolled { membership, ..real })
             }
             Call::SealingKeys if self.does(Lie::InventedRoot) || self.does(Lie::FalsePublics) => {

@@ -82,6 +82,8 @@ impl Story<'_> {
         let people = [&ADMINS[..], &["ci"]].concat();
         let results = self.company.race(&people, spread, |place, env| apply(env, &files[place % 2].path))?;
         people.iter().zip(results).try_for_each(|(who, result)| ensure_applied(who, result))?;
+        // `apply` does not withdraw the changes of other files that still exist.
+        files.iter().try_for_each(|file| std::fs::remove_file(&file.path)).map_err(|error| error.to_string())?;
         match self.check("rival files", &before, &[&files[0], &files[1]])? {
             Some(0) => Ok(()),
             Some(_) => Err("I2: one admin and a CI changed the tenant".to_owned()),

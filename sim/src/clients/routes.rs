@@ -17,7 +17,7 @@ use keymesh_entries::visible_part::VisiblePart;
 use keymesh_entries::{ciphertexts, custody, document, reader, revocations};
 use keymesh_mesh::custody::collect::refusals::wrong_class_error;
 use keymesh_mesh::custody::request::{CustodyRequest, key_to_forward};
-use keymesh_mesh::release::{Decision, ReleaseRequest, decide};
+use keymesh_mesh::release::{Decision, ReleaseRequest, ShownQuote, decide};
 use keymesh_mesh::replica::Replica;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::{
@@ -80,7 +80,7 @@ impl Door<'_> {
             }
             Call::AddOwnVersion(asked) => {
                 let request = Verified::from_bytes(&asked.request).map_err(malformed)?;
-                let handle = self.world.collect_key_votes(self.node, &request);
+                let handle = self.world.collect_key_votes(self.node, &request, asked.quote);
                 self.collected(handle)
             }
             Call::Release(asked) => self.release(&asked),
@@ -231,8 +231,9 @@ impl Door<'_> {
         let view = self.view()?;
         let tenant = reader::served(&view, &request.tenant)?.tenant();
         let hybrid = key_to_forward(tenant, (request.suite, request.request), hybrid)?;
+        let shown = ShownQuote::of(&request, request.tenant, asked.quote.as_deref()).map_err(malformed)?;
         let (of, request) =
-            ((request.tenant, request.agent, request.key), CustodyRequest::Quorum(request, hybrid, None));
+            ((request.tenant, request.agent, request.key), CustodyRequest::Quorum(request, hybrid, shown));
         let release = request.as_release(&self.running()?.memory, &view, self.now().wall).expect("it asks for a key");
         let handle = self.world.request_partials(self.node, request, &asked.without);
         let (answer, awaited, now) = (self.collected(handle), &self.running()?.awaited, self.now());

@@ -83,7 +83,7 @@ fn launch(company: &mut Company, fleet: &NewFleet, count: usize) -> Result<Vec<(
             own_keyring: Some(keyring),
             ..FurtherFacts::default()
         });
-        machine.term = Some(VoteTerm { until: time.plus(fleet.term), admitted: None });
+        machine.term = Some(VoteTerm { until: time.plus(fleet.term), admitted: None, promise: None });
         let own = OwnKey { owner: Owner::of(&machine.facts), number: 1 };
         let key = own.id(&company.tenant.into(), &keyring);
         keys.push(Vote::Key(KeyVote { key, keyring, own: Some(own), agent, time, version }.into(), vec![capsule]));
@@ -104,7 +104,7 @@ fn check_former_member(company: &mut Company, machine: &EnrolmentVote) -> Result
             return Err("an ended machine is still in memory, or another agent could take its place".to_owned());
         }
     }
-    let term = Some(VoteTerm { until: company.now().plus(Millis(TERM * DAY)), admitted: None });
+    let term = Some(VoteTerm { until: company.now().plus(Millis(TERM * DAY)), admitted: None, promise: None });
     company.vote(vec![EnrolmentVote { term, ..machine.clone() }.into()])?;
     company.wait_for("the renewal of an ended machine", |tenant| {
         tenant.claim_of(&agent).is_some() && tenant.former_claim_of(&agent).is_none()

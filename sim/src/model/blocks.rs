@@ -50,6 +50,7 @@ pub struct Settled {
     pub is_at_level_4: bool,
     pub is_at_level_5: bool,
     pub is_at_level_6: bool,
+    pub is_at_level_7: bool,
     /// The number of the last block that was settled below level 6.
     pub raised_to_level_6: usize,
     /// The committees that agree on the next block.
@@ -443,6 +444,8 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
         raised(log, block) >= Some(Level(5)) && after(log, &next, |rights| rights.has_adopted(Level(5)));
     next.is_at_level_6 |=
         raised(log, block) >= Some(Level(6)) && after(log, &next, |rights| rights.has_adopted(Level(6)));
+    next.is_at_level_7 |=
+        raised(log, block) >= Some(Level(7)) && after(log, &next, |rights| rights.has_adopted(Level(7)));
     if new.iter().any(|place| matches!(log.body(*place), Some(Body::VoteTransfer(_)))) {
         let roots = after(log, &next, |rights| Facts::roots_of(log, rights));
         let committees = roots.values().filter(|root| root.live).flat_map(|root| &root.committees);

@@ -143,6 +143,7 @@ pub struct Facts {
     pub clock: WallTime,
     /// True if the rules of level 3 apply.
     pub is_at_level_3: bool,
+    pub is_at_level_7: bool,
     /// The nodes that vote on the next block.
     pub voters: BTreeSet<NodeId>,
     /// Admins; the value is true for suspended ones.
@@ -233,6 +234,7 @@ impl Facts {
         }
         let read = Reading { log, rights };
         (facts.blocks, facts.is_at_level_3) = (rights.blocks(), rights.is_at_level_3());
+        facts.is_at_level_7 = rights.is_at_level_7();
         facts.voters = rights.voters();
         facts.members = read.members();
         facts.accepted_providers = read.accepted_providers();

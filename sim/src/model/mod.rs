@@ -482,10 +482,18 @@ impl Model {
         if heads.iter().flatten().any(Option::is_none) {
             return Verdict::Either("a policy that the oracle does not understand");
         }
-        let is_permitted = |approvals: usize| {
-            let permits = |rule: &&Rule| rule.permits.iter().any(|rule| rule.fits(instance, approvals, owns));
-            heads.iter().any(|heads| heads.iter().flatten().all(permits))
+        let permits = |approvals: usize, needs_mark: bool| {
+            let permits = |text: &String| {
+                (!needs_mark || text.starts_with("@shared"))
+                    && self.rules[text].permits.iter().any(|rule| rule.fits(instance, approvals, owns))
+            };
+            scopes.iter().filter_map(|scope| facts.policies.get(scope)).any(|heads| heads.values().all(permits))
         };
+        let is_foreign = facts.is_at_level_7 && !owns;
+        let is_permitted = |approvals: usize| permits(approvals, is_foreign && key.owner.is_some());
+        if client.is_none() && !owns && key.attributes.is_some() {
+            return Verdict::MustNot(Reason::Gateway);
+        }
         if !is_permitted(approvals) {
             return Verdict::MustNot(Reason::Policy);
         }
@@ -494,6 +502,26 @@ impl Model {
         }
         if !is_permitted(0) {
             return Verdict::Either("approvals that the node may have used up");
+        }
+        let mentions = |kind: &'static str, names: &dyn Fn(&Body) -> bool| {
+            self.log(&wish.tenant.into())
+                .is_some_and(|log| log.of_kind(kind).filter_map(|place| log.body(place)).any(names))
+        };
+        if is_foreign
+            && !permits(0, true)
+            && mentions("set-owner", &|body| matches!(body, Body::SetOwner(new) if new.key == wish.key))
+        {
+            return Verdict::Either("a key that may be between two owners");
+        }
+        let is_named = |body: &Body| matches!(body, Body::AddClient(new) if new.keys.contains(&wish.key) || new.index == Some(wish.key));
+        let gateways = facts.gateways.get(&key.keyring);
+        if client.is_none()
+            && !owns
+            && gateways.is_some_and(|all| {
+                key.author.is_some_and(|author| all.contains(&author)) || mentions("add-client", &is_named)
+            })
+        {
+            return Verdict::Either("a key that may be for clients");
         }
         match forks.is_some_and(|forks| !forks.is_empty()) {
             true => Verdict::Either("a fork about another key, and a volume that the node may know"),

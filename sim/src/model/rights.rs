@@ -88,6 +88,7 @@ fn needs(body: &Body) -> Needs {
         | Body::ReplaceAgents(_)
         | Body::AddClient(_) => Needs::AsMany,
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => Needs::AsMany,
+        Body::WaiveProof(waiver) if waiver.until.is_some() => Needs::AsMany,
         _ => Needs::One,
     }
 }
@@ -98,7 +99,7 @@ pub(crate) fn widens(body: &Body) -> bool {
         body,
         Body::RemoveAdmin(_) | Body::DisplaceNode(_) | Body::RemoveNode(_) | Body::DeclareLost(_) | Body::Restore(_)
     );
-    needs(body) != Needs::One && !takes_away
+    needs(body) != Needs::One && !takes_away && !matches!(body, Body::WaiveProof(_))
 }
 
 /// The active denials, by index.
@@ -257,6 +258,10 @@ impl<'s> Rights<'s> {
     /// Returns true if a block has raised the document to level 4.
     pub(super) fn is_at_level_4(&self) -> bool {
         self.settled.as_ref().is_some_and(|settled| settled.is_at_level_4)
+    }
+
+    pub(super) fn is_at_level_7(&self) -> bool {
+        self.settled.as_ref().is_some_and(|settled| settled.is_at_level_7)
     }
 
     /// Returns true if a block has raised the document to level 6.

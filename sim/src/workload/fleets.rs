@@ -1,7 +1,7 @@
 //! The fleets of the first tenant: how they are set up, and what their admins and their issuer do.
 //!
 //! `members` has the acts of machines, `own_keys` their keys, `impostors` the requests and votes that must fail, `successors` the
-//! disks that move, `disks` loans and unused keys, and `later` the checks after the faults have ended.
+//! disks that move, `disks` loans and unused keys, `thieves` snapshots, and `later` the checks after the faults have ended.
 
 mod disks;
 mod impostors;
@@ -11,6 +11,7 @@ mod own_keys;
 mod successors;
 #[cfg(test)]
 mod tests;
+mod thieves;
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -29,11 +30,12 @@ use crate::model::{Match, Rule};
 use crate::people::Creator;
 use crate::{cloud, draw};
 use members::Member;
+use thieves::Forgery;
 
 /// The names of the fleets, which are also the roles of their machines.
 const FLEETS: [&str; 2] = ["web", "batch"];
 /// A policy for the namespace, with which the second fleet gets all keys in its scope.
-const SHARED: &str = r#"permit(principal, action, resource) when { context.launched_by == "fleet:batch" };"#;
+const SHARED: &str = r#"@shared permit(principal, action, resource) when { context.launched_by == "fleet:batch" };"#;
 
 /// The fleets as their users know them.
 #[derive(Debug, Default)]
@@ -76,7 +78,7 @@ impl Run {
     pub(super) fn fleet_act(&mut self) {
         let Some(node) = self.fleets.keyring.and_then(|_| self.holder(TENANT)) else { return };
         let (member, fleet) = (self.place(self.fleets.members.len()), FLEETS[self.place(FLEETS.len())]);
-        match self.place(40) {
+        match self.place(43) {
             0..=3 => self.launch(node, fleet),
             4 => self.scale_out(fleet),
             5 => self.stop_or_start(member),
@@ -91,6 +93,10 @@ impl Run {
             22..=27 => self.use_key(node, member),
             28..=33 => self.add_own_version(node, member),
             34..=36 => self.disk_act(node, member),
+            37..=39 => {
+                let forgery = Forgery::ALL[self.place(Forgery::ALL.len())];
+                self.use_snapshot(node, member, forgery);
+            }
             _ => self.renew(node, member),
         }
     }

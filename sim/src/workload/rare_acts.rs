@@ -24,7 +24,7 @@ const SHORTEST_REFRESH: Millis = Millis::seconds(180);
 type Act = fn(&mut Run, usize) -> Step;
 
 /// Each act with its probability in 1,000.
-const ACTS: [(&str, u64, Act); 12] = [
+const ACTS: [(&str, u64, Act); 13] = [
     ("settings change", 700, Run::change_settings),
     ("a deactivation is undone", 700, Run::undo_deactivation),
     ("an admin is suspended briefly", 700, Run::suspend_briefly),
@@ -35,6 +35,7 @@ const ACTS: [(&str, u64, Act); 12] = [
     ("masks are turned on", 500, Run::use_masks),
     ("the root is replaced", 400, Run::replace_root),
     ("a key is lent", 700, Run::lend_disk),
+    ("a proof is waived", 700, Run::waive_proof),
     ("an unused key is wanted", 700, Run::want_unused_key),
     ("a disk moves", 700, |run, node| {
         if run.world.refresh_after.is_some_and(|period| period < SHORTEST_REFRESH) {

@@ -136,7 +136,7 @@ impl Run {
             receipt: opening.receipt.clone(),
         };
         let signed = Verified::sign(asked, &agent.identity);
-        let question = BlindRelease { tenant: tenancy.id, key, request, recipient, signed };
+        let question = BlindRelease { tenant: tenancy.id, key, request, recipient, signed, proof: None };
         self.world.describe_act(|| format!("agent {id:?} shows an approved receipt for {key:?} to n{}", node + 1));
         let handle = self.world.request_blind_release(node, &question, &[]);
         let (versions, epochs, without) = Default::default();

@@ -120,6 +120,12 @@ impl Disks {
         filled.map_err(TestnetError::io("fill", &path))
     }
 
+    /// Replaces the system's disk by a snapshot of another machine's. Both are switched off.
+    pub(crate) fn copy_system_of(&self, other: &Self) -> Result<(), TestnetError> {
+        let (from, to) = (other.file(SYSTEM), self.file(SYSTEM));
+        super::run(&self.dir.join("commands.log"), "cp", [Path::new("--sparse=always"), &from, &to]).map(drop)
+    }
+
     /// Enlarges the data disk of a machine that is switched off.
     pub(crate) fn grow_data(&self, bytes: u64) -> Result<(), TestnetError> {
         let path = self.file(DATA);

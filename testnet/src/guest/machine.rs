@@ -58,6 +58,8 @@ pub struct Boot<'a> {
     pub by_loader: bool,
     /// The file with a firmware to use instead of the BIOS.
     pub firmware: Option<&'a Path>,
+    /// The control socket of its TPM.
+    pub tpm: Option<&'a Path>,
 }
 
 /// Runs a program in a network that drops packets of more than 1,400 bytes and has no default route. DHCP announces the
@@ -108,6 +110,10 @@ impl Guest {
         command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
         if let Some(firmware) = how.firmware {
             command.arg("-bios").arg(firmware);
+        }
+        if let Some(socket) = how.tpm {
+            command.arg("-chardev").arg(format!("socket,id=tpm,path={}", socket.display()));
+            command.args(["-tpmdev", "emulator,id=tpm0,chardev=tpm", "-device", "tpm-tis,tpmdev=tpm0"]);
         }
         if !how.by_loader {
             command.arg("-kernel").arg(&image.kernel).arg("-initrd").arg(&image.initramfs);

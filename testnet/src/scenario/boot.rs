@@ -4,6 +4,7 @@
 //! reported times are emulated unless stated otherwise.
 
 mod encrypt_root;
+mod tpm;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -54,6 +55,7 @@ impl ScenarioSteps for Boot {
         DEAD_NODE,
         CUT,
         COPIED_DISK,
+        tpm::SEALED_KEY,
         LATE_NETWORK,
         OVERLAY,
         NO_NETWORK,

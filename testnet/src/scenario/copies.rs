@@ -431,6 +431,8 @@ const OTHER_VOLUME: Step<Copies> = Step {
         for _ in 0..2 {
             scenario.must_open(&machine, &other, &scenario.mesh.net.all())?;
         }
+        // Otherwise the request would continue the receipts of the other volume.
+        fs::remove_dir_all(&lost).map_err(TestnetError::io("remove", &lost))?;
         let got = machine.instance.get(&scenario.mesh.net, &[0], &scenario.keys[1], "quorum", 3)?;
         promised!(!got.succeeded(), "a withheld key was released without a receipt");
         Ok(())

@@ -5,13 +5,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use keymesh_agent::config;
+use keymesh_agent::config::Config;
 use keymesh_agent::prompts::clone_check;
+use keymesh_agent::proof::ProofFile;
 use keymesh_agent::volume::root::plan::{self, Plan};
 use keymesh_agent::volume::root::{dracut, room};
+use keymesh_agent::{config, machine_key};
 
-use crate::commands::finding::{Check, Finding};
+use super::volumes::Volume;
+use crate::commands::finding::{Check, Finding, Verdict};
 use crate::commands::fleet;
+use crate::commands::identity::sealing;
 use crate::commands::initramfs::Tool;
 use crate::commands::settings::Settings;
 
@@ -24,7 +28,9 @@ pub fn needed(settings: &Settings) -> Vec<PathBuf> {
     let (nodes, instance) = (key.with_extension("nodes"), key.with_extension(clone_check::ENDING));
     let folder = Path::new(plan::FOLDER);
     let plan = Plan::files(folder).into_iter().chain([room::Request::file(folder)]);
-    let all = [config::PATH.into(), key, nodes, instance].into_iter().chain(fleet::early_boot_files(settings));
+    let (next, proof) = (machine_key::next_file(&key), ProofFile::beside(&key));
+    let all =
+        [config::PATH.into(), key, next, proof, nodes, instance].into_iter().chain(fleet::early_boot_files(settings));
     all.chain(plan).filter(|path| path.exists()).collect()
 }
 
@@ -37,6 +43,30 @@ fn essential(settings: &Settings) -> Vec<PathBuf> {
 pub fn are_outdated(settings: &Settings) -> bool {
     let files = essential(settings);
     Image::all().iter().any(|image| newer_file(&image.path, &files).is_some())
+}
+
+/// Returns the tool that includes the agent with this key in the initramfs, if one does.
+pub fn tool_in_use(settings: &Settings) -> Option<Tool> {
+    let included = Config::read_if_there(Path::new(config::PATH)).ok()?;
+    Tool::find()
+        .ok()
+        .filter(|tool| tool.is_switched_on() && included.identity_file().0 == settings.config.identity_file().0)
+}
+
+/// Returns the finding about an image that opens volumes, but may lack one of the agent's present files.
+pub fn first_outdated(settings: &Settings, tool: Tool) -> Option<Finding> {
+    let is_needed =
+        tool == Tool::Dracut || Volume::all().iter().any(|volume| volume.is_early) || Path::new(plan::FOLDER).exists();
+    is_needed.then(|| inspect(settings, tool))?.into_iter().find(|finding| finding.verdict != Verdict::Ok)
+}
+
+/// Returns the kernel modules of the TPM, which are often built in.
+pub fn tpm_drivers() -> BTreeSet<String> {
+    fs::read_link("/sys/class/tpm/tpm0/device/driver/module")
+        .ok()
+        .and_then(|module| Some(module.file_name()?.to_str()?.to_owned()))
+        .into_iter()
+        .collect()
 }
 
 /// Returns the kernel modules that drive the wired network interfaces in use.
@@ -101,6 +131,7 @@ fn module_name(path: &str) -> Option<String> {
 pub fn inspect(settings: &Settings, tool: Tool) -> Vec<Finding> {
     let files = essential(settings);
     let mut modules = network_drivers();
+    modules.extend(sealing::is_used(settings).then(tpm_drivers).unwrap_or_default());
     modules.extend(["dm_crypt", "xts", "af_packet"].map(str::to_owned));
     let inspect = |image: Image| {
         let path = image.path.display();

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::commands::evidence::EvidenceArgs;
 use crate::commands::failure::{Failure, Status};
+use crate::commands::identity::sealing::Protection;
 use crate::commands::joined::Fleet;
 
 #[derive(Debug, Clone, PartialEq, Args, Serialize, Deserialize)]
@@ -29,6 +30,9 @@ pub struct JoinEvidence {
     /// Trust the certificate authorities in this PEM file for STS [default: the system's authorities]
     #[arg(long, value_name = "FILE")]
     sts_authority: Option<PathBuf>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub protection: Protection,
 }
 
 impl JoinEvidence {
@@ -39,6 +43,7 @@ impl JoinEvidence {
             join,
             intermediate: self.intermediate.clone(),
             print_challenge: None,
+            protection: self.protection,
         }
     }
 
@@ -50,7 +55,7 @@ impl JoinEvidence {
             );
             return Err(Failure::new(Status::Usage, text));
         }
-        let Self { evidence, intermediate, sts, sts_authority } = self.with_absolute_paths()?;
+        let Self { evidence, intermediate, sts, sts_authority, .. } = self.with_absolute_paths()?;
         let sts = Sts { server: sts, authority: sts_authority };
         let has_none = evidence.is_empty() && intermediate.is_empty() && sts == Sts::default();
         Ok(match earlier {
@@ -71,6 +76,7 @@ impl JoinEvidence {
             intermediate: self.intermediate.iter().map(absolute).collect::<Result<_, _>>()?,
             sts: self.sts.clone(),
             sts_authority: self.sts_authority.as_ref().map(absolute).transpose()?,
+            protection: self.protection.resolved(),
         })
     }
 }

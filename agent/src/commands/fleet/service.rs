@@ -40,7 +40,8 @@ pub fn run(common: &Common) -> ! {
         if let Some((mut settings, fleet)) = member(common) {
             _lock = File::open(settings.identity_path()).ok().filter(|key| key.lock_shared().is_ok());
             if next <= system::boot() {
-                let renewed = fleet.renew(&mut settings, Times::default().total).map(|member| member.membership);
+                let renewed = fleet.renew(&mut settings, Times::default().total);
+                let renewed = renewed.map(|member| fleet.promise(&mut settings, member).membership);
                 next = system::boot()
                     .plus(schedule.pause(renewed.as_ref().ok().map(|times| times.renews), system::wall()));
                 let line = match renewed {

@@ -158,7 +158,7 @@ impl Reporter {
 
     fn new(mut settings: Settings) -> Result<Self, Failure> {
         let (mesh, tenant) = (settings.mesh()?, settings.tenant()?);
-        let (identity, mut pool) = (settings.machine_key()?.without_check().clone(), settings.pool(mesh, WAIT));
+        let (identity, mut pool) = (settings.machine_key()?.with_proofs(), settings.pool(mesh, WAIT));
         pool.times.total = WAIT;
         // Damaged pins must not make the machine look silent.
         let (known, instance) =

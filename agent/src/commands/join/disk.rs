@@ -64,7 +64,7 @@ pub(super) fn prepare(common: &Common, file: &JoinFile, target: &Target, disk: &
             if settings.config.keys.values().any(|key| *key == token.key) {
                 return Err(failure);
             }
-            let machine = shell::word(instance(&settings, file)?);
+            let machine = shell::word(Creator::of(&settings, file).instance()?);
             failure.text += &format!(
                 "\nIf the disk is from another machine, admins run: keymesh key assign {} {machine}",
                 token.key
@@ -132,13 +132,14 @@ impl NewDisk<'_> {
     /// Generates the volume's key. In a fleet, a completed volume keeps its own, because it may have moved to another machine.
     fn own_key(&self, settings: &mut Settings) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
         let (mut joined, disk) = (Joined::read(settings)?, self.target.id()?);
+        let creator = Creator::of(settings, self.file);
         if self.disk.is_temporary {
-            return own_key(settings, self.file, &disk, |_| Ok(false));
+            return own_key(settings, &creator, &disk, |_| Ok(false));
         }
         if joined.fleet.is_none() {
             // Once all keys exist, new disks have to share them.
-            let has_room = earlier_key(settings, &joined, instance(settings, self.file)?, OWN_KEYS)?.is_none();
-            return own_key(settings, self.file, &disk, |_| Ok(has_room));
+            let has_room = earlier_key(settings, &joined, creator.instance()?, OWN_KEYS)?.is_none();
+            return own_key(settings, &creator, &disk, |_| Ok(has_room));
         }
         let (history, name) = (History::of(settings, self.target)?, &self.target.name);
         if joined.has_number(&disk) && !history.has_unused_key() {
@@ -157,7 +158,7 @@ impl NewDisk<'_> {
         history.note_unused_key()?;
         // The key of an interrupted attempt has no volume. Skipping it would use up another key each time.
         let (attempted, owns) = (history.attempted_key(), |key| succession::owns(self.common, key));
-        let result = own_key(settings, self.file, &disk, |key| {
+        let result = own_key(settings, &creator, &disk, |key| {
             if attempted != Some(key) && owns(key)? {
                 return Ok(true);
             }
@@ -236,17 +237,16 @@ impl NewDisk<'_> {
 /// records, so it skips the keys of attached volumes, and those that `may_have_volume` elsewhere.
 pub(super) fn own_key(
     settings: &mut Settings,
-    file: &JoinFile,
+    creator: &Creator,
     disk: &str,
     may_have_volume: impl Fn(KeyId) -> Result<bool, Failure>,
 ) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
     let mut joined = Joined::read(settings)?;
     let keyring =
         joined.keyring.clone().ok_or_else(|| Failure::other("the record of `join` has no keyring; repeat this"))?;
-    let is_reinstalled = file.is_reinstalled(settings);
     let (id, name, got) = loop {
         let is_recorded = joined.has_number(disk);
-        let (instance, number) = (instance(settings, file)?, joined.reserve_number(disk)?);
+        let (instance, number) = (creator.instance()?, joined.reserve_number(disk)?);
         if !is_recorded
             && let Some(key) = earlier_key(settings, &joined, instance.clone(), number)?
             && (succession::attached_volumes(key) > 0 || (number < OWN_KEYS && may_have_volume(key)?))
@@ -264,7 +264,7 @@ pub(super) fn own_key(
                     reason: Some(Reason::KeyDestroyed | Reason::KeySuspended | Reason::KeyInactive), ..
                 }),
                 fleet,
-            ) if !is_recorded && (fleet.is_some() || is_reinstalled) => {
+            ) if !is_recorded && (fleet.is_some() || creator.is_reinstalled) => {
                 joined.give_up_number(number);
             }
             // Failed attempts count, too, so a machine that keeps trying would have to wait for a day.
@@ -304,9 +304,23 @@ fn newest_version(key: KeyId, keyring: &OwnKeyring) -> WantedKey {
     WantedKey { key: KeyName::Id(key), key_version: None, class, root_public, receipt: Receipt::default() }
 }
 
-fn instance(settings: &Settings, file: &JoinFile) -> Result<String, Failure> {
-    let known = file.instance.clone().or_else(|| clone_check::instance(settings.config.identity_file().0));
-    known.ok_or_else(|| Failure::other("the machine's name is not stored next to the agent's key; repeat this as root"))
+/// The machine that creates a key.
+pub(super) struct Creator {
+    pub instance: Option<String>,
+    /// True if an earlier agent of this machine may have created keys.
+    pub is_reinstalled: bool,
+}
+
+impl Creator {
+    pub fn of(settings: &Settings, file: &JoinFile) -> Self {
+        let instance = file.instance.clone().or_else(|| clone_check::instance(settings.config.identity_file().0));
+        Self { instance, is_reinstalled: file.is_reinstalled(settings) }
+    }
+
+    fn instance(&self) -> Result<String, Failure> {
+        let unknown = "the machine's name is not stored next to the agent's key; repeat this as root";
+        self.instance.clone().ok_or_else(|| Failure::other(unknown))
+    }
 }
 
 /// Repeats a request after each pause while nodes refuse it. Directly after an enrolment, a busy node may not know the

@@ -16,7 +16,7 @@ use crate::commands::settings::Settings;
 use crate::commands::volume::encrypt_root::unattended::{self, Progress};
 
 /// The root's name among the disks for which the machine has keys.
-const ROOT: &str = "/";
+pub(super) const ROOT: &str = "/";
 
 pub(super) fn encrypt(common: &Common, source: &Source, evidence: &JoinEvidence) -> CommandResult {
     match unattended::progress()? {
@@ -26,7 +26,8 @@ pub(super) fn encrypt(common: &Common, source: &Source, evidence: &JoinEvidence)
             within_wait(common, |common| set_up(common, source, evidence, Need::Disk))?;
             let (_lock, (file, _)) = (configuration::lock(common.config_path())?, source.parse()?);
             unattended::prepare(Settings::read(common)?, |settings| {
-                let (key, got) = disk::own_key(settings, &file, ROOT, |_| Ok(false))?;
+                let creator = disk::Creator::of(settings, &file);
+                let (key, got) = disk::own_key(settings, &creator, ROOT, |_| Ok(false))?;
                 settings.warn(configuration::add_key(common.config_path(), &key)?);
                 Ok((key.id, got))
             })?;

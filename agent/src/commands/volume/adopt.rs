@@ -16,6 +16,7 @@ use serde_json::json;
 use super::header::{keep_copy, older_backups_warning, remove_outdated, remove_replaced};
 use super::opener::{checked_key, fields};
 use crate::commands::failure::Failure;
+use crate::commands::join::own_key;
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path, path_json};
@@ -29,18 +30,26 @@ pub(super) struct Options {
 }
 
 /// Adds the key's slots and tokens to a volume, and removes the passphrase if requested.
-pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &Options) -> CommandResult {
+pub(super) fn adopt(common: &Common, file: &Path, named: Option<WantedKey>, options: &Options) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     cryptsetup.check()?;
-    let key = checked_key(&mut settings, wanted)?;
+    named.as_ref().map(|wanted| checked_key(&mut settings, wanted)).transpose()?;
     let header = key_slots::adoptable(&cryptsetup, file)?;
     let tokens = token::all_in_header(file, &header)?;
-    if let Some((_, other)) = tokens.iter().find(|(_, token)| token.key != key).filter(|_| !options.replace) {
+    // Without a name, a repetition continues with the key that the first run has created.
+    let wanted =
+        named.or_else(|| tokens.first().filter(|_| !options.replace).map(|(_, token)| WantedKey::newest(token.key)));
+    let key = wanted.as_ref().map(|wanted| checked_key(&mut settings, wanted)).transpose()?;
+    if key.is_none() {
+        own_key::ensure_possible(&settings)?;
+    }
+    if let Some((_, other)) = tokens.iter().find(|(_, token)| Some(token.key) != key).filter(|_| !options.replace) {
         return Err(VolumeError::OtherKey { volume: file.to_owned(), key: other.key }.into());
     }
     let complete = tokens.iter().find(|(_, token)| key_slots::is_complete(file, &header, token.key_version));
-    if let Some((_, token)) = complete.filter(|(_, token)| token.key == key && !options.remove_old) {
+    if let Some((_, token)) = complete.filter(|(_, token)| Some(token.key) == key && !options.remove_old) {
+        let key = token.key;
         let text = format!(
             "{key} already opens {}; nothing was changed\nto check the copy of its header: keymesh-agent volume status --check --file {}",
             path(file),
@@ -54,7 +63,7 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     let found = opening(&cryptsetup, file, &passphrase);
     let (slot, opening) = match found {
         // The command that removed the passphrase was interrupted afterwards, or runs a second time.
-        Err(_) if complete.is_some() && options.remove_old && !has_others(&header) => {
+        Err(_) if let Some(key) = key.filter(|_| complete.is_some() && options.remove_old && !has_others(&header)) => {
             settings.warn(only_the_mesh_opens(file, &header));
             let text = format!("{key} already opens {}, and no passphrase is left to remove", path(file));
             let json = json!({ "file": path_json(file), "key": key, "removed": [], "changed": false });
@@ -64,7 +73,10 @@ pub(super) fn adopt(common: &Common, file: &Path, wanted: &WantedKey, options: &
     };
     settings.warn(line_end_hint(&passphrase, &opening));
     let slots = KeySlotEditor::begin(&cryptsetup, file)?;
-    let got = get(&mut settings, key, wanted)?;
+    let (key, got) = match key.zip(wanted) {
+        Some((key, wanted)) => (key, get(&mut settings, key, &wanted)?),
+        None => own_key::for_disk(common, &mut settings, file)?,
+    };
     // This comes first, because the header names the earlier key only until the new one is installed.
     for (_, replaced) in tokens.iter().filter(|(_, token)| token.key != key) {
         match HeaderCopy::read_by(&cryptsetup, file, &(&opening).into(), slot) {

@@ -13,8 +13,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use keymesh_access::{CheckedKey, Class, NewSlot, RootPin};
-use keymesh_agent::config::KeyName;
+use keymesh_access::{CheckedKey, NewSlot};
 use keymesh_agent::key_use;
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::prompts::crypttab;
@@ -26,7 +25,6 @@ use keymesh_agent::volume::{Token, VolumeError};
 use keymesh_client::recovery::Passphrase;
 use keymesh_client::system;
 use keymesh_wire::ids::KeyId;
-use keymesh_wire::request::Receipt;
 use serde_json::{Value, json};
 
 use super::opener::{checked_key, fields};
@@ -36,8 +34,9 @@ use crate::commands::failure::{Failure, Status};
 use crate::commands::finding;
 use crate::commands::fleet;
 use crate::commands::initramfs::{self, Tool};
+use crate::commands::join::own_key;
 use crate::commands::key::{get, release_json};
-use crate::commands::options::{Common, WantedKey};
+use crate::commands::options::{Common, NewVolumeKey, WantedKey};
 use crate::commands::report::{CommandResult, Report, path_json, print_stderr};
 use crate::commands::settings::Settings;
 use saved_plan::{delete, folder, unwritten, withdraw, write};
@@ -57,15 +56,8 @@ const CANCELLED: &str = "the root stays unencrypted, and the recovery passphrase
 /// The options of `volume encrypt-root`.
 #[derive(Debug, Args)]
 pub struct EncryptRoot {
-    /// Open the root with this key, given by id, or by its path, name or short id if it is in the configuration
-    #[arg(long, value_name = "KEY", required_unless_present_any = ["undo", "go_on"])]
-    key: Option<KeyName>,
-    /// Request the key as `leased` or `quorum` [default: detect]
-    #[arg(long)]
-    class: Option<Class>,
-    /// Require this public hash of the root key (quorum)
-    #[arg(long, value_name = "HASH")]
-    root_public: Option<RootPin>,
+    #[command(flatten)]
+    key: NewVolumeKey,
     /// Write the recovery passphrase to this new file on another disk, readable only by its owner, instead of showing
     /// it
     #[arg(long, value_name = "FILE")]
@@ -82,19 +74,15 @@ pub struct EncryptRoot {
 }
 
 pub(super) fn run(common: &Common, how: EncryptRoot) -> CommandResult {
-    let EncryptRoot { key, class, root_public, save, dry_run, undo, go_on } = how;
-    match key {
-        Some(key) => {
-            let wanted = WantedKey { key, key_version: None, class, root_public, receipt: Receipt::default() };
-            prepare(common, &wanted, save.as_deref(), dry_run)
-        }
-        None if undo => undo_preparation(),
-        None => {
-            debug_assert!(go_on, "the command line accepts nothing else");
-            ensure_no_failed_restart()?;
-            // The service repeats this after every status except that of a refusal.
-            resume::resume(common).map_err(|failure| Failure { status: Status::Other, ..failure })
-        }
+    let EncryptRoot { key, save, dry_run, undo, go_on } = how;
+    if undo {
+        undo_preparation()
+    } else if go_on {
+        ensure_no_failed_restart()?;
+        // The service repeats this after every status except that of a refusal.
+        resume::resume(common).map_err(|failure| Failure { status: Status::Other, ..failure })
+    } else {
+        prepare(common, key.named().as_ref(), save.as_deref(), dry_run)
     }
 }
 
@@ -102,7 +90,7 @@ fn refused(text: impl ToString) -> Failure {
     Failure::new(Status::Refused, text)
 }
 
-fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bool) -> CommandResult {
+fn prepare(common: &Common, named: Option<&WantedKey>, save: Option<&Path>, dry_run: bool) -> CommandResult {
     if common.json && save.is_none() && !dry_run {
         return Err(Failure::new(Status::Usage, "--json needs a file for the recovery passphrase; pass --save FILE"));
     }
@@ -122,7 +110,8 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
             ));
         }
         Some((Stage::Preparing, plan)) if !dry_run => {
-            return repeat::complete(settings, tool, &root, plan, wanted, save);
+            let wanted = named.cloned().unwrap_or_else(|| WantedKey::newest(plan.token.key));
+            return repeat::complete(settings, tool, &root, plan, &wanted, save);
         }
         Some((Stage::Withdrawn, _)) if !dry_run => {
             // An initramfs may still contain that plan, so rebuild it before deleting the files that the plan needs.
@@ -139,7 +128,10 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
         check_place(&root, save)?;
         check_new(save)?;
     }
-    let key = checked_key(&mut settings, wanted)?;
+    let key = named.map(|wanted| checked_key(&mut settings, wanted)).transpose()?;
+    if key.is_none() {
+        own_key::ensure_possible(&settings)?;
+    }
     settings.warn(swap_warning(&root));
     let changes = describe(&root, tool);
     if dry_run {
@@ -148,7 +140,10 @@ fn prepare(common: &Common, wanted: &WantedKey, save: Option<&Path>, dry_run: bo
     }
     print_stderr(&changes);
 
-    let got = get(&mut settings, key, wanted)?;
+    let (key, got) = match key.zip(named) {
+        Some((key, wanted)) => (key, get(&mut settings, key, wanted)?),
+        None => own_key::for_root(common, &mut settings)?,
+    };
     carry_out(&mut settings, (tool, &root), (key, &got), |passphrase| hand_over(save, passphrase))?;
     Ok(prepared(settings, &root, key, got, save))
 }

@@ -12,6 +12,7 @@ use serde_json::json;
 use super::header::keep_copy;
 use super::occupied::{Overwrite, with_advice};
 use super::opener::{checked_key, fields};
+use crate::commands::join::own_key;
 use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path_json};
@@ -20,21 +21,28 @@ use crate::commands::settings::Settings;
 pub(in crate::commands) fn format(
     common: &Common,
     file: &Path,
-    wanted: &WantedKey,
+    named: Option<&WantedKey>,
     size: u64,
     overwrite: Overwrite,
 ) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let cryptsetup = Cryptsetup::find()?;
     cryptsetup.check()?;
-    let key = checked_key(&mut settings, wanted)?;
-    let advise = |error| with_advice(error, &cryptsetup, key, overwrite);
+    let key = named.map(|wanted| checked_key(&mut settings, wanted)).transpose()?;
+    if key.is_none() {
+        own_key::ensure_possible(&settings)?;
+    }
+    let advise =
+        |error| with_advice(error, &cryptsetup, key.map_or_else(|| "KEY".to_owned(), |key| key.to_string()), overwrite);
     let place = NewVolume::prepare(file, size, overwrite == Overwrite::Requested).map_err(advise)?;
-    let got = match get(&mut settings, key, wanted) {
-        Ok(got) => got,
-        Err(failure) => return Err(place.abandon(failure)),
+    let got = match key.zip(named) {
+        Some((key, wanted)) => get(&mut settings, key, wanted).map(|got| (wanted.clone(), got)),
+        None => own_key::for_disk(common, &mut settings, file).map(|(key, got)| (WantedKey::newest(key), got)),
     };
-    complete(settings, place, file, wanted, &got, overwrite)
+    match got {
+        Ok((wanted, got)) => complete(settings, place, file, &wanted, &got, overwrite),
+        Err(failure) => Err(place.abandon(failure)),
+    }
 }
 
 /// Creates the volume in the `place` that was prepared for `file`.

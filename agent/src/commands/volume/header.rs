@@ -23,7 +23,8 @@ use super::opener::Opener;
 use crate::commands::failure::Failure;
 use crate::commands::fleet::succession;
 use crate::commands::joined::Fleet;
-use crate::commands::options::Common;
+use crate::commands::key::get_opening;
+use crate::commands::options::{Common, WantedKey};
 use crate::commands::report::{CommandResult, Report, path, path_json};
 use crate::commands::settings::Settings;
 
@@ -128,23 +129,10 @@ pub(super) fn remove_outdated(
     if Fleet::of(settings).is_none() || settings.config.without_header_copies {
         return;
     }
-    let mut remove = || -> Result<(), Failure> {
-        let (present, store) =
-            (HeaderCopy::read(&Cryptsetup::find()?, file, versions[0])?, copies(settings, key, SIDE_WAIT)?);
-        let (found, own) = (store.find_all().map_err(failure)?, present.identity(&key).principal());
-        let others = found
-            .copies
-            .iter()
-            .filter_map(|copy| SealedHeader::read(&copy.ciphertext))
-            .filter(|copy| copy.volume != own);
-        let opened =
-            others.filter_map(|copy| versions.iter().find_map(|version| HeaderCopy::open(&copy, &key, version)));
-        for outdated in opened.filter(|copy| copy.facts.layout.uuid == present.facts.layout.uuid) {
-            if succession::attached_volumes(key) <= 1 && succession::owns(common, key)? {
-                store.remove(&outdated).map_err(failure)?;
-            }
-        }
-        Ok(())
+    let mut remove = || {
+        remove_other_copies(common, settings, (file, key), versions[0], |_, copy| {
+            Ok(versions.iter().find_map(|version| HeaderCopy::open(copy, &key, version)))
+        })
     };
     if let Err(Failure { text, .. }) = remove() {
         settings.warn(Some(format!(
@@ -152,6 +140,51 @@ pub(super) fn remove_outdated(
              disk: {text}"
         )));
     }
+}
+
+/// Like [`remove_outdated`] after `volume reencrypt`, on any machine and for all versions.
+pub(super) fn remove_earlier_copies<P>(
+    common: &Common,
+    settings: &mut Settings,
+    file: &Path,
+    key: KeyId,
+    got: &CheckedKey<P>,
+) -> Result<(), Failure> {
+    remove_other_copies(common, settings, (file, key), got.key(), |settings, copy| {
+        if copy.version == got.version() {
+            return Ok(HeaderCopy::open(copy, &key, got.key()));
+        }
+        let wanted = WantedKey { key_version: Some(copy.version), ..WantedKey::newest(key) };
+        match get_opening(settings, key, &wanted, |version| HeaderCopy::open(copy, &key, version).is_some()) {
+            // That version has ended, so the copy opens for no one.
+            Err(failure) if failure.code == Some(Code::Refused) => Ok(None),
+            earlier => Ok(HeaderCopy::open(copy, &key, earlier?.key())),
+        }
+    })
+}
+
+/// Removes the copies with the UUID of a volume that `present` opens, but with another key for the data.
+fn remove_other_copies(
+    common: &Common,
+    settings: &mut Settings,
+    (file, key): (&Path, KeyId),
+    present: &DataKey,
+    open: impl Fn(&mut Settings, &SealedHeader<'_>) -> Result<Option<HeaderCopy>, Failure>,
+) -> Result<(), Failure> {
+    let (present, store) = (HeaderCopy::read(&Cryptsetup::find()?, file, present)?, copies(settings, key, SIDE_WAIT)?);
+    let (found, own) = (store.find_all().map_err(failure)?, present.identity(&key).principal());
+    for other in
+        found.copies.iter().filter_map(|copy| SealedHeader::read(&copy.ciphertext)).filter(|copy| copy.volume != own)
+    {
+        if let Some(outdated) =
+            open(settings, &other)?.filter(|copy| copy.facts.layout.uuid == present.facts.layout.uuid)
+            && succession::attached_volumes(key) <= 1
+            && (Fleet::of(settings).is_none() || succession::owns(common, key)?)
+        {
+            store.remove(&outdated).map_err(failure)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the warning for a volume whose key slots for `earlier` were just removed. They cannot wait for the next backup,

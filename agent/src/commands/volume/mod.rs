@@ -11,6 +11,7 @@ mod open_checked;
 pub(super) mod opener;
 pub(super) mod opening;
 pub(super) mod recovery;
+mod reencrypt;
 mod rotate;
 mod status;
 
@@ -20,7 +21,7 @@ use clap::Subcommand;
 use keymesh_access::RootPin;
 use keymesh_agent::luks::Activation;
 
-use crate::commands::options::{Common, VolumeKey, size};
+use crate::commands::options::{Common, NewVolumeKey, size};
 use crate::commands::report::CommandResult;
 use occupied::Overwrite;
 use opening::OpenVolume;
@@ -34,7 +35,7 @@ pub enum Volume {
         #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         #[command(flatten)]
-        key: VolumeKey,
+        key: NewVolumeKey,
         /// Set the size of a new file, in bytes or with K, M, G
         #[arg(long, default_value = "64M", value_parser = size)]
         size: u64,
@@ -48,7 +49,7 @@ pub enum Volume {
         #[arg(long, alias = "disk", value_name = "PATH")]
         file: PathBuf,
         #[command(flatten)]
-        key: VolumeKey,
+        key: NewVolumeKey,
         /// Read a passphrase that opens the volume from this file, or from standard input if it is - [default: prompt
         /// for it]
         #[arg(long, value_name = "FILE")]
@@ -72,6 +73,18 @@ pub enum Volume {
         /// Accept another root with this public hash, after it replaced the root of the volume (quorum)
         #[arg(long, value_name = "HASH")]
         root_public: Option<RootPin>,
+    },
+    /// Encrypt a volume's data with a new key, because a person who knew an earlier version can have kept the old one
+    ///
+    /// This rotates the volume first, and keeps all key slots. The volume may be in use.
+    Reencrypt {
+        /// Encrypt the volume in this file or block device
+        #[arg(long, alias = "disk", value_name = "PATH")]
+        file: PathBuf,
+        /// Read the recovery passphrase, or another one of the volume, from this file; repeat it for each [default: prompt
+        /// for them]
+        #[arg(long, value_name = "FILE")]
+        key_file: Vec<PathBuf>,
     },
     /// Add a recovery passphrase that opens the volume without the mesh
     Recovery {
@@ -170,14 +183,15 @@ pub fn run(common: &Common, command: Volume) -> CommandResult {
     match command {
         Volume::Format { file, key, size, overwrite } => {
             let overwrite = if overwrite { Overwrite::Requested } else { Overwrite::Possible };
-            format::format(common, &file, &key.into(), size, overwrite)
+            format::format(common, &file, key.named().as_ref(), size, overwrite)
         }
         Volume::Adopt { file, key, key_file, remove_old, replace } => {
             let options = adopt::Options { key_file, remove_old, replace };
-            adopt::adopt(common, &file, &key.into(), &options)
+            adopt::adopt(common, &file, key.named(), &options)
         }
         Volume::EncryptRoot(how) => encrypt_root::run(common, how),
         Volume::Rotate { file, root_public } => rotate::rotate(common, &file, root_public),
+        Volume::Reencrypt { file, key_file } => reencrypt::reencrypt(common, &file, &key_file),
         Volume::Recovery { file, save, key_file, replace } => {
             recovery::recovery(common, &file, &recovery::Options { save, key_file, replace })
         }

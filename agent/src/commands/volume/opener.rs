@@ -104,7 +104,7 @@ pub(super) fn next_receipt_for_new_slot(settings: &mut Settings, file: &Path) ->
     history(settings).and_then(|history| history.write_next_for_new_slot(file)).unwrap_or_default()
 }
 
-fn history(settings: &mut Settings) -> Option<History> {
+pub(in crate::commands) fn history(settings: &mut Settings) -> Option<History> {
     let history = History::beside(&settings.identity_path());
     (!settings.config.without_receipts).then_some(history)
 }

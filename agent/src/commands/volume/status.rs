@@ -121,6 +121,14 @@ fn describe_volume(
     if let Some(checked) = &checked {
         let _ = write!(text, "\n  {}", checked.verdict.text());
     }
+    // Until then, each passphrase has two key slots, and the mesh's key lacks one.
+    if header.reencryption.is_some() {
+        let _ = writeln!(text, "\n  it {}", volume::slots::unfinished_reencryption(file));
+        let (uuid, key, version) = (&header.uuid, token.key, token.key_version);
+        let json =
+            json!({ "file": path_json(file), "uuid": uuid, "key": key, "key_version": version, "reencrypting": true });
+        return Ok((text, json));
+    }
     let owners = key_slots::owners(&header);
     let tried = checked.as_ref().and_then(|checked| checked.damaged.as_ref());
     let is_repairable = checked.as_ref().is_some_and(|checked| checked.verdict != Verdict::Other);

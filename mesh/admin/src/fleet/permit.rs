@@ -2,6 +2,7 @@
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::NamedValues;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher};
 
 use super::definition::{FleetOptions, InForce};
@@ -21,7 +22,11 @@ fn names_fleet(policy: &str, fleet: &str) -> bool {
 
 /// Returns true if a line of `--shared` gives each member all keys of the fleet's keyring.
 pub(super) fn is_shared(tenant: &PartialState, fleet: &NewFleet) -> bool {
-    !policies_around(tenant, fleet, &|text| permits::has_line(text, &permits::for_fleet(&fleet.name))).is_empty()
+    let shares = |line: &str| match tenant.has(Rule::OWNED_KEYS_ARE_RESERVED) {
+        true => line.trim() == permits::for_fleet(&fleet.name),
+        false => permits::sharing_fleet(line).as_ref() == Some(&fleet.name),
+    };
+    !policies_around(tenant, fleet, &|text| text.lines().any(shares)).is_empty()
 }
 
 /// Returns the scopes around the fleet's keyring whose policy passes a test.

@@ -102,7 +102,11 @@ impl TestFleet {
     /// Lets these custodians vote for a machine, whose agent has the same name.
     pub fn vote(&mut self, machine: &str, custodians: &[&str]) {
         let Body::VoteEnrolment(plain) = vote(machine, machine) else { panic!("another statement") };
-        let term = Some(VoteTerm { until: day(self.today).plus(self.web.term), admitted: Some(day(self.today)) });
+        let term = Some(VoteTerm {
+            until: day(self.today).plus(self.web.term),
+            admitted: Some(day(self.today)),
+            promise: None,
+        });
         let vote = Body::VoteEnrolment(EnrolmentVote { facts: member(machine), term, ..plain });
         custodians.iter().for_each(|node| _ = self.builder.sign(node, &vote));
     }

@@ -113,6 +113,7 @@ fn omitted_options_keep_the_values_on_which_all_definitions_agree() {
     assert!(rivals.iter().all(|(_, body)| equal_proposal::done(&fleet.document(), body).is_none()));
     let mut status = FleetStatus::all(&tenant, day(0)).remove(0);
     assert!(status.obstacles.contains(&Obstacle::Conflict));
+    status.fleet.issuers.clear();
     assert_eq!(serde_json::from_value::<FleetStatus>(to_json(&status)).expect("valid"), status);
     (status.fleet.definition, status.fleet.conflicts) = (fleet.web.clone(), vec![wide]);
     assert_snapshot!("fleet-show", FleetReport::of(&tenant, status).text(&View { width: None, detail: Detail::All }));

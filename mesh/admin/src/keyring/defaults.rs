@@ -20,7 +20,7 @@ use crate::session::partial_tenant::PartialTenant;
 pub const NAMESPACE: &str = "default";
 
 /// The keyring of keys whose path names none.
-const KEYRING: &str = "default/keys";
+pub(crate) const KEYRING: &str = "default/keys";
 
 /// The keyring of a new key.
 #[derive(Debug)]
@@ -60,6 +60,17 @@ pub(crate) fn keyring_of_key(
     }
     let path = keyring_path(ring);
     Ok((KeyringOfKey::First { keyring: add_quorum_keyring(env, changes, &path)?, path }, name))
+}
+
+/// Adds the default keyring to `changes`, if the tenant has none that the user could have meant instead.
+pub(crate) fn add_first_keyring(
+    env: &Env,
+    changes: &mut ChangeSet<PartialTenant>,
+) -> Result<Option<KeyringId>, AdminError> {
+    let tenant = changes.held.tenant();
+    let is_first =
+        changes.held.shows_everything() && (tenant.keyrings().is_empty() || lacks_all_but_fleets(env, tenant)?);
+    is_first.then(|| add_quorum_keyring(env, changes, KEYRING)).transpose()
 }
 
 /// Returns true if the default keyring is missing, and all others belong to fleets.

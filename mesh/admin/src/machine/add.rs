@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::PolicyHead;
-use keymesh_wire::body::Subject;
+use keymesh_wire::body::{CustodyClass, Subject};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::sign::Signer;
 use keymesh_wire::time::{Millis, WallTime};
@@ -30,14 +30,16 @@ use self::retry::repeated;
 use self::rights::{Needs, Rights};
 use crate::error::{AdminError, ErrorKind};
 use crate::key::CreatedKey;
+use crate::keyring::defaults;
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::outcome::ChangeOutcome;
+use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::generation::Caution;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::session::sealing::{KeyBytes, Material};
-use crate::session::subject;
+use crate::session::{names, subject};
 use crate::text::names::key_path;
 use crate::text::words::machine;
 use crate::{impact, key};
@@ -75,7 +77,8 @@ impl NewMachine {
 /// The key that a new machine gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeyChoice {
-    /// A new key with the machine's name. A machine whose former agent created its own keys continues to do that.
+    /// The keys that the machine itself creates in `default/keys`, or in the keyring of its former agent. If that keyring is
+    /// leased, a new key with the machine's name. A machine that has a key already keeps it.
     Own,
     /// The key with this path or id. It is created if it is missing.
     Named(String),
@@ -176,7 +179,7 @@ impl Steps {
     }
 }
 
-/// Creates a key that a machine owns, makes sure that a policy permits it, and signs a launch ticket.
+/// Gives a machine keys that it owns, makes sure that a policy permits them, and signs a launch ticket.
 pub fn add(env: &Env, new: &NewMachine) -> Result<Addition, AdminError> {
     add_with(env, new, Exemption::OneMachine)
 }
@@ -229,7 +232,7 @@ fn plan(
     needs.exempts_owners = exemption == Exemption::AllOwners;
     // Otherwise, a new agent would put versions that others know into the machine's volumes.
     let own_keyring = known.holders.iter().find_map(|holder| holder.facts.own_keyring());
-    let choice = match own_keyring.filter(|_| new.key == KeyChoice::Own && (replaces || agent.is_none())) {
+    let choice = match own_keyring.filter(|_| new.key == KeyChoice::Own) {
         Some(keyring) => KeyChoice::CreatedIn(keyring.to_string()),
         None => new.key.clone(),
     };
@@ -242,7 +245,17 @@ fn plan(
     let (named, lasting) = (choice.named(), needs.lasting_changes());
     let gets_key = matches!(choice, KeyChoice::Own | KeyChoice::Named(_));
     let key = if gets_key { lookup::key(&mut part, named, &known, &needs.trusted_launchers())? } else { None };
-    if key.is_some() || !gets_key {
+    // A key that this computer creates can outlast its admin's rights. An enrolled machine cannot get the right to create any.
+    let may_create = choice == KeyChoice::Own && key.is_none() && agent.is_none();
+    let usual = names::keyring(part.tenant(), defaults::KEYRING).ok();
+    if may_create && usual.is_some_and(|id| part.tenant().keyrings()[&id].class == CustodyClass::Quorum) {
+        let allowed = needs.create_keys_in(part.tenant(), defaults::KEYRING, &ticket.launcher.principal());
+        allowed.map_err(|error| error.hint("or name another keyring with --own-keys, or a key with --key"))?;
+    } else if may_create && usual.is_none() {
+        let plan = with_first_keyring(env, part, needs, ticket)?;
+        return Ok(Addition { instance, agent, plan });
+    }
+    if key.is_some() || !gets_key || needs.own_keyring.is_some() {
         let rights = needs.sign(env, part, key)?;
         let (unsent, id) = ((PlannedChange::all(env, &rights.changes), rights.changes.as_change()), instance.clone());
         let draft = Draft::with(rights).sending(unsent);
@@ -281,6 +294,33 @@ fn plan(
         ticket.finish(env, needs, None, Some(first.key), steps)
     });
     Ok(Addition { instance, agent, plan })
+}
+
+/// Plans the addition of a machine that creates its keys in the tenant's first keyring.
+fn with_first_keyring(
+    env: &Env,
+    part: PartialTenant,
+    mut needs: Needs,
+    ticket: Ticket,
+) -> Result<Plan<AddedMachine>, AdminError> {
+    let (later, lasting) = (needs.planned(part.tenant()), needs.lasting_changes());
+    let mut changes = ChangeSet::on_part(env, part)?;
+    let Some(keyring) = defaults::add_first_keyring(env, &mut changes)? else {
+        return Err(AdminError::usage(format!(
+            "tenant {} has no keyring {}",
+            changes.held.tenant().name(),
+            defaults::KEYRING
+        ))
+        .hint("name a quorum keyring for the machine's own keys with --own-keys, or a key with --key"));
+    };
+    needs.create_keys_in(changes.held.tenant(), &keyring.to_string(), &ticket.launcher.principal())?;
+    let planned = [PlannedChange::all(env, &changes), later].concat();
+    Ok(Draft::with(changes).changes(planned).warn(lasting).then(move |env, changes| {
+        let sent = changes.raced().send(env, NodeSelection::All)?;
+        let steps =
+            Steps { created: Some(sent.outcome(defaults::first_keyring_note(defaults::KEYRING))), ..Steps::default() };
+        ticket.finish(env, needs, None, None, steps)
+    }))
 }
 
 /// Returns the impact of replacing an agent: its last releases show whether the machine still uses it.

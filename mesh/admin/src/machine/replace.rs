@@ -1,17 +1,19 @@
-//! Proposes that a new agent takes the instance of revoked ones, and so gets its keys.
+//! Proposes that a new agent takes the instance of earlier ones, and so gets its keys.
 
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, ReplacedAgents};
+use keymesh_wire::ids::PrincipalId;
 use serde_json::json;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::{BaseState as _, ChangeSet};
-use crate::session::connect::NodeSelection;
+use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
-use crate::session::subject;
+use crate::session::{level_gate, subject};
+use crate::text::format::list_words;
 
 /// Proposes the replacement of a machine's revoked agents.
 pub fn agents(env: &Env, machine: &str) -> Result<Plan, AdminError> {
@@ -41,6 +43,68 @@ pub fn agents(env: &Env, machine: &str) -> Result<Plan, AdminError> {
             sent.outcome(what).facts(json!({ "instance": instance }))
         }))
     })
+}
+
+/// Proposes that a running machine changes to the sealed key that `keymesh-agent identity seal` has created.
+pub fn with_successor(env: &Env, machine: &str, successor: PrincipalId) -> Result<Plan, AdminError> {
+    let mut part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
+    level_gate::ensure_rule(part.tenant(), Rule::AGENTS_HAVE_NAMED_SUCCESSORS)?;
+    let (instance, tenant) = (subject::instance(&mut part, machine)?.id, excerpts::whole(part.tenant())?);
+    let refused = |what: String, hint: &str| Err(AdminError::usage(what).hint(hint));
+    let enrolment = tenant.enrolment(&instance);
+    let Some(old) = enrolment
+        .as_ref()
+        .and_then(|known| known.holder())
+        .filter(|old| tenant.denial_of(&old.agent, &instance).is_none())
+    else {
+        return refused(
+            format!("{instance} has no agent that gets keys"),
+            "after a reinstallation, see `keymesh machine add --replace`",
+        );
+    };
+    let facts = json!({ "instance": instance, "agent": successor });
+    if old.agent == successor {
+        let what = format!("{instance} has this agent already; repeat `keymesh-agent identity seal` there");
+        return Ok(Plan::done(ChangeOutcome::with_own_status(SentReport::default(), what).facts(facts)));
+    }
+    if old.facts.fleet().is_some() {
+        return refused(
+            format!("{instance} is a member of a fleet, and proves its instance instead"),
+            "see `keymesh tenant trust-report`",
+        );
+    }
+    if tenant.enrolments_of(&successor).next().is_some() || tenant.denial_of(&successor, &instance).is_some() {
+        return refused(
+            format!("{successor} has enrolled before, or is revoked"),
+            "copy the command that `keymesh-agent identity seal` prints",
+        );
+    }
+    let clients =
+        tenant.clients.values().flat_map(|all| all.values()).filter(|client| client.new.gateways.contains(&old.agent));
+    let clients = Vec::from_iter(clients.map(|client| client.new.name.clone()));
+    let gateway = (!clients.is_empty()).then(|| {
+        format!(
+            "WARNING: this gateway stops serving {} until you restart it, and repeat `keymesh client add` for each, because \
+             registrations name the agent's key.",
+            list_words(&clients)
+        )
+    });
+    let risk = format!(
+        "{successor} gets all keys of {instance}, and the present agent loses them. Take it only from that machine itself."
+    );
+    let (body, mut changes) =
+        (Body::ReplaceAgents(ReplacedAgents::by(&instance, old.agent, successor)), ChangeSet::on_part(env, part)?);
+    changes.add(env, &body)?;
+    Ok(Draft::of(env, changes).warn([risk].into_iter().chain(gateway.clone()).collect()).send(
+        NodeSelection::All,
+        move |_, sent| {
+            let what = format!(
+                "the agent of {instance} {} replaced; then repeat `keymesh-agent identity seal` there",
+                sent.report().verb()
+            );
+            sent.outcome(what).notes(gateway).facts(facts)
+        },
+    ))
 }
 
 /// Adds the proposal to other changes, if the instance needs one. Returns its description, as the predicate of a sentence.

@@ -266,6 +266,8 @@ fn depends_on_request(cause: Reason, is_confidential: bool) -> bool {
     let of_every_machine = [
         Reason::QuoteMissing,
         Reason::QuoteInvalid,
+        Reason::ProofMissing,
+        Reason::ProofInvalid,
         Reason::ClockDifference,
         Reason::NoVersion,
         Reason::RequesterTooOld,

@@ -495,6 +495,8 @@ fn by_policy(
             "one policy that replaces both; `keymesh policy diff {path}` shows how they differ; {}",
             set(&policy.scope)
         )
+    } else if let Some(policy) = says(|says| *says == PolicyAnswer::Unmarked) {
+        format!("`@shared` before that permit, if its machines may get the keys of others: {}", set(&policy.scope))
     } else if let Some((policy, _)) = explanation.nearest().first() {
         format!("a permit for this machine in {}: {}", context.policy(policy), set(&policy.scope))
     } else {
@@ -558,8 +560,11 @@ fn by_state(
     let erasure = context.tenant().keys.get(&key).and_then(|key| key.erase_after);
     let is_too_late = erasure.is_some_and(|time| time < context.now.plus(CANCEL_BEFORE));
     match refused {
-        RefusalReason::MembershipEnded { .. } => {
-            Answer::new("membership-ended", refused.to_string(), [refused.cause().remedy().to_owned()])
+        RefusalReason::MembershipEnded { .. }
+        | RefusalReason::NoProof
+        | RefusalReason::InvalidProof(_)
+        | RefusalReason::KeyOfClients => {
+            Answer::new(refused.cause().code(), refused.to_string(), [refused.cause().remedy().to_owned()])
         }
         RefusalReason::Revoked { statement, reason } | RefusalReason::FleetRevoked { statement, reason, .. } => {
             let denial = claim.revocation.as_ref();
@@ -861,8 +866,14 @@ mod tests {
         let zone = Fact { name: "zone".into(), value: "aws/eu-west-1b".into() };
         let text = "context.zone == \"aws/eu-west-1a\"".into();
         let condition = Condition { line: 2, text, holds: false, facts: vec![zone] };
-        let rule =
-            Rule { name: "permit 1".into(), line: 1, permits: true, applies: false, conditions: vec![condition] };
+        let rule = Rule {
+            name: "permit 1".into(),
+            line: 1,
+            permits: true,
+            is_for_owners: false,
+            applies: false,
+            conditions: vec![condition],
+        };
         let policy = PolicyExplanation {
             scope: Scope::Tenant,
             statement: StatementId::from_bytes([5; 32]),

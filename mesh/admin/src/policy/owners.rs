@@ -48,7 +48,9 @@ pub(crate) fn ensure_permit(
     is_wanted: bool,
 ) -> Result<OwnersPermit, AdminError> {
     let (mut tenant, scope) = (part.tenant().assume_loaded().clone(), Scope::Keyring(keyring));
-    tenant.put_key(FUTURE_KEY, Some(made_up_key(keyring, "")));
+    let mut future = made_up_key(keyring, "");
+    future.is_reserved = true;
+    tenant.put_key(FUTURE_KEY, Some(future));
     let context = EvaluationContext::of_state(&Arc::new(DocumentState::Tenant(tenant)), env.now());
     let (tenant, path) = (context.tenant(), scope_path(context.tenant(), &scope));
     let explanation = context.ask(&FUTURE_KEY, &other_facts(), |scopes, request| {

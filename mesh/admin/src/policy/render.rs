@@ -77,7 +77,9 @@ impl EvaluationContext {
             let why = match &policy.says {
                 PolicyAnswer::Unreadable(why) => format!("cannot be read by this version of keymesh: {why}"),
                 PolicyAnswer::Fails(why) => format!("cannot be evaluated: {why}"),
-                PolicyAnswer::Permits | PolicyAnswer::Forbids | PolicyAnswer::Nothing => String::new(),
+                PolicyAnswer::Permits | PolicyAnswer::Forbids | PolicyAnswer::Unmarked | PolicyAnswer::Nothing => {
+                    String::new()
+                }
             };
             format!("{} {why}. Until this is fixed, it refuses everything", self.signed(policy))
         });
@@ -101,6 +103,13 @@ impl EvaluationContext {
             return vec!["no policy is set for this key, so nothing is released".to_owned()];
         }
         let mut lines: Vec<String> = self.torn(explanation).into_iter().collect();
+        let unmarked = applying(true).filter(|(policy, _)| policy.says == PolicyAnswer::Unmarked);
+        lines.extend(unmarked.map(|(policy, rule)| {
+            format!(
+                "another machine owns the key, and the permit in {} is not marked `@shared`",
+                self.line(policy, rule.line)
+            )
+        }));
         let nearest = explanation.nearest();
         lines.extend(nearest.iter().take(MAX_PERMITS).map(|(policy, rule)| self.missed(policy, rule)));
         let others =
@@ -122,7 +131,7 @@ impl EvaluationContext {
         let other = explanation.policies.iter().find(|policy| {
             policy.scope == permits.scope
                 && policy.statement != permits.statement
-                && policy.says == PolicyAnswer::Nothing
+                && matches!(policy.says, PolicyAnswer::Nothing | PolicyAnswer::Unmarked)
         })?;
         let by = |statement: &StatementId| {
             let author = self.origin(statement).map(|origin| format!(" by {}", self.names.name(&origin.author)));

@@ -303,6 +303,7 @@ pub(super) fn made_up_key(keyring: KeyringId, name: &str) -> Key {
         earlier_attributes: None,
         tenure: None,
         owner: None,
+        is_reserved: false,
     }
 }
 

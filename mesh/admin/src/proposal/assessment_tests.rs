@@ -405,7 +405,7 @@ fn the_revocation_of_a_machine_outdates_its_waiting_roles() {
 #[test]
 fn the_approvers_of_an_assignment_see_the_permits_that_need_no_ownership() {
     let mut scene = Scene::new();
-    let wide = scene.sign("ann", &policy(&format!("{WRITTEN}\npermit (principal, action, resource);")));
+    let wide = scene.sign("ann", &policy(&format!("{WRITTEN}\n@shared permit (principal, action, resource);")));
     scene.endorse(wide);
     let id = scene.sign("ann", &Body::SetOwner(OwnerChange { key: scene.key, owner: Some(Owner::of(&member("i-2"))) }));
     for shown in scene.shown(id) {

@@ -12,7 +12,6 @@ use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, EvidenceKind};
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::suite::LEVEL;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -70,8 +69,15 @@ fn endorse_in_documents(
         let weak = weak.filter(|weak| weak.can_gain() && !weak.present.contains(&me)).map(|weak| weak.statement);
         let all = waiting.map(|pending| pending.statement).chain(weak);
         let mut mine: Vec<StatementId> = all.filter(|id| targets.contains(id)).collect();
-        // Changes come first, because a single rival would close them. A correction comes after what it corrects.
-        mine.sort_by_cached_key(|id| (place.document().steps_of(id).is_empty(), place.document().graph().index(id)));
+        // Changes come first, because a single rival would close them. A correction comes after what it corrects, and a rise after its
+        // marks.
+        mine.sort_by_cached_key(|id| {
+            (
+                upgrade::rise_of(place.document(), id),
+                place.document().steps_of(id).is_empty(),
+                place.document().graph().index(id),
+            )
+        });
         if mine.is_empty() {
             continue;
         }
@@ -81,8 +87,8 @@ fn endorse_in_documents(
             let mut details =
                 with_source(GatheredDetails::among(&fates, id, Some(&mesh), &place.names).finish_at(env.now()), body);
             details.lines.extend(body.and_then(impact::permanent_effect).map(str::to_owned));
-            if upgrade::is_rise(document, id) {
-                rises.insert(*id, place.names.clone());
+            if let Some(level) = upgrade::rise_of(document, id) {
+                rises.insert(*id, (level, place.names.clone()));
             }
             warnings.insert(*id, std::mem::take(&mut details.warnings));
             announce(env, seen, id, &name_of(document), &describe(document, id, &place.names), &details.lines.texts());
@@ -117,13 +123,13 @@ fn endorse_in_documents(
             for warning in warnings[target].iter().filter(|warning| warning.needs_consent()) {
                 notes.push(printable(&format!("WARNING: {}: {warning}", short(target))));
             }
-            if let Some(names) = rises.get(target) {
-                notes.extend(upgrade::effects_up_to(LEVEL, &changes.held.document, names));
-            }
             let unneeded = match body {
                 Some(Body::AddClient(new)) => Some(gateways::unneeded(changes.held.tenant(), new)),
                 _ => None,
             };
+            if let Some((level, names)) = rises.get(target) {
+                notes.extend(upgrade::endorse_with_marks(env, changes, *level, names)?);
+            }
             changes.add(env, &Body::Endorse(*target))?;
             unneeded.map_or(Ok(()), |roles| gateways::remove_if_agreed(env, changes, target, roles))?;
         }
@@ -147,8 +153,8 @@ fn endorse_in_documents(
                 if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
             let mut place = PlaceEndorsements::of(name_of(&sent.held.document), &sent, mine);
             for one in place.endorsed.iter_mut().filter(|one| one.effective) {
-                if let Some(names) = rises.get(&one.statement)
-                    && upgrade::raised_level(env, &mut sent.held) < LEVEL
+                if let Some((level, names)) = rises.get(&one.statement)
+                    && upgrade::raised_level(env, &mut sent.held, *level) < *level
                 {
                     (one.effective, one.status, report.has_failed_rise) = (false, StatementStatus::Agreed, true);
                     report.notes.extend(upgrade::not_raised(env, &sent.held.document, names));
@@ -268,6 +274,7 @@ fn command_of(proposal: &Body) -> Option<&'static str> {
         Body::SetQuota(_) => "namespace quota",
         Body::SetOwner(_) => "key assign",
         Body::LendKey(_) => "key lend",
+        Body::WaiveProof(_) => "machine waive-proof",
         Body::AddClient(_) => "client add",
         Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_) => "role grant",
         Body::TrustEvidence(root) if root.kind == EvidenceKind::OidcToken => "issuer trust",

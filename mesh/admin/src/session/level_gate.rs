@@ -3,7 +3,7 @@
 //! Nodes have no such gate, because machines, gateways and command lines of 0.5.0 continue to write to such a document.
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_mesh::state::authority::{FIRST_LEVEL, needed_level};
+use keymesh_mesh::state::authority::{FIRST_LEVEL, Rule, needed_level};
 use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::suite::{BASE_LEVEL, Level};
@@ -34,6 +34,15 @@ pub(super) fn check(held: &impl BaseState, body: &Body) -> Result<(), AdminError
 /// Returns an error if the tenant has to rise. For commands that would otherwise stop halfway, or that sign no statement.
 pub(crate) fn ensure_administered(tenant: &PartialState) -> Result<(), AdminError> {
     if tenant.level() >= Some(BASE_LEVEL) { Ok(()) } else { Err(needs_upgrade(tenant)) }
+}
+
+/// Returns an error if the tenant lacks a rule above [`BASE_LEVEL`].
+pub(crate) fn ensure_rule(tenant: &PartialState, rule: Rule) -> Result<(), AdminError> {
+    let what =
+        format!("this needs the rules of level {}, which tenant {} does not have yet", rule.level(), tenant.name());
+    let error =
+        AdminError::usage(what).hint(format!("first run: keymesh tenant upgrade {}", shell_word(tenant.name())));
+    if tenant.has(rule) { Ok(()) } else { Err(error) }
 }
 
 fn needs_upgrade(tenant: &PartialState) -> AdminError {

@@ -486,10 +486,10 @@ pub static CONDITIONS: &[Condition] = &[
         .says("only one admin can change the tenant, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --tenant TENANT`"),
     Condition::new("older-rules", Info, Check::Tenant(tenant::older_rules))
-        .says("it has the rules of an earlier version, so admins can revoke and repair, but make no other change")
+        .says("it has the rules of an earlier version, so snapshots of members get keys, and any permit can give away an owned key; below level 6, admins can only revoke and repair")
         .remedy("run `keymesh tenant upgrade TENANT`"),
     Condition::new(OLDER_MESH_RULES, Info, Check::Survey(|_| Vec::new()))
-        .says("it has the rules of an earlier version, so operators can change its nodes, but not add operators")
+        .says("it has the rules of an earlier version, which below level 6 let operators change its nodes, but not add operators")
         .remedy("run `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")

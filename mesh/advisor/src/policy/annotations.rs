@@ -1,4 +1,4 @@
-//! Annotations on permits that set what happens when an agent's access ends:
+//! Annotations on permits: `@shared`, and those that set what happens when an agent's access ends:
 //!
 //! ```cedar
 //! @when_revoked("close") @offline_grace("12h")
@@ -9,7 +9,7 @@
 //! therefore read leniently: an invalid value counts as absent. A new policy must pass [`check`] before it is signed.
 
 use cedar_policy::Effect;
-use keymesh_mesh::policy::{Policy, PolicyError, locate};
+use keymesh_mesh::policy::{Policy, PolicyError, SHARED, locate};
 use keymesh_wire::duration;
 use keymesh_wire::right::{MIN_GRACE, OFFLINE_GRACE, WHEN_REVOKED, WhenRevoked};
 use keymesh_wire::spelling::nearest;
@@ -52,8 +52,10 @@ fn mistake(effect: Effect, name: &str, value: &str) -> Option<String> {
             ),
             Ok(_) => None,
         },
+        SHARED if effect == Effect::Forbid => return Some("it belongs on a permit".to_owned()),
+        SHARED => (!value.is_empty()).then(|| format!("it takes no value; write `@{SHARED}`, or leave it out")),
         _ => {
-            let near = nearest(name, [WHEN_REVOKED, OFFLINE_GRACE])?;
+            let near = nearest(name, [WHEN_REVOKED, OFFLINE_GRACE, SHARED])?;
             return Some(format!("there is no such annotation; did you mean `@{near}`?"));
         }
     };

@@ -60,6 +60,8 @@ pub enum PolicyAnswer {
     Forbids,
     /// Neither a permit nor a forbid applies.
     Nothing,
+    /// Only permits apply that are not marked as sharing, and another machine owns the key.
+    Unmarked,
     /// The evaluation failed, which refuses the request.
     Fails(String),
     /// This version cannot read the policy, which refuses the request.
@@ -74,6 +76,9 @@ pub struct Rule {
     /// Its line, from 1.
     pub line: usize,
     pub permits: bool,
+    /// True if it can apply only to the key's owner and borrowers, because it is not marked as sharing.
+    #[serde(skip)]
+    pub is_for_owners: bool,
     /// True if all its conditions are true.
     pub applies: bool,
     /// Its conditions, in the order of the text.
@@ -128,8 +133,9 @@ impl Explanation {
         };
         let rules = || self.policies.iter().flat_map(|policy| policy.rules.iter().map(move |rule| (policy, rule)));
         let is_open = !rules().any(|(_, rule)| requires_owner(rule));
-        rules()
-            .filter(move |(_, rule)| is_open && rule.permits && !rule.conditions.iter().any(Condition::excludes_others))
+        rules().filter(move |(_, rule)| {
+            is_open && rule.permits && !rule.is_for_owners && !rule.conditions.iter().any(Condition::excludes_others)
+        })
     }
 
     /// Returns the permits that come closest to applying, each with its policy: those with the fewest false conditions.
@@ -156,6 +162,7 @@ struct ParsedRule {
     name: String,
     line: usize,
     permits: bool,
+    shares: bool,
     alone: PolicySet,
     reading: Reading,
     conditions: Vec<(usize, ParsedCondition)>,
@@ -174,7 +181,7 @@ impl Explainer {
         let explain = |scope: Scope, (statement, policy): &(StatementId, Arc<Policy>)| PolicyExplanation {
             scope,
             statement: *statement,
-            says: PolicyAnswer::new(policy, asked.answer_of(policy)),
+            says: PolicyAnswer::new(policy, asked.answer_of(policy, request.permits())),
             rules: self.rules_of(statement, policy).iter().map(|rule| rule.explain(&asked, request)).collect(),
         };
         let heads = heads(scopes).map(|(scope, head)| explain(scope, head));
@@ -253,6 +260,7 @@ fn parse_rules(policy: &Policy, text: &str) -> Vec<ParsedRule> {
             name: name.to_owned(),
             line: locate(text, start).0,
             permits: rule.effect() == Effect::Permit,
+            shares: policy.shares(rule.id()),
             conditions: conditions.collect(),
             alone: PolicySet::from_policies([rule.clone()]).ok()?,
             reading: Reading::of(rule)?,
@@ -268,6 +276,7 @@ impl PolicyAnswer {
             Answer::Fails(failure) => Self::Fails(named(policy, &failure)),
             Answer::Forbids(_) => Self::Forbids,
             Answer::Permits(_) => Self::Permits,
+            Answer::Unmarked(_) => Self::Unmarked,
             Answer::Nothing => Self::Nothing,
         }
     }
@@ -285,6 +294,7 @@ impl ParsedRule {
             name: self.name.clone(),
             line: self.line,
             permits: self.permits,
+            is_for_owners: self.permits && request.is_reserved && !self.shares,
             applies: applies(&self.alone, asked),
             conditions: self.conditions.iter().map(condition).collect(),
         }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::policy::Policy;
 use keymesh_mesh::policy::facts::OWNS;
+use keymesh_mesh::policy::{Policy, SHARED};
 use keymesh_wire::body::{Scope, fleet_of_launcher, launcher_of_fleet};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::name;
@@ -16,6 +16,14 @@ use crate::partial_state::PartialState;
 
 /// Lets every machine get the keys that it owns.
 pub const FOR_OWNERS: &str = "permit (principal, action == Action::\"release\", resource) when { context.owns };";
+
+/// The start of a permit that gives machines the keys of others. Commands wrote such permits without it below level 7.
+const MARK: &str = "@shared ";
+
+/// Returns a line without its mark.
+fn unmarked(line: &str) -> &str {
+    line.trim().strip_prefix(MARK).unwrap_or(line.trim())
+}
 
 /// Returns the permit that lets one machine get the keys that it owns, including those that it creates later.
 pub fn for_one_owner(instance: &str, launcher: &str) -> String {
@@ -35,7 +43,7 @@ fn is_for_one_owner(line: &str) -> bool {
 pub fn for_fleet(fleet: &str) -> String {
     let launcher = launcher_of_fleet(fleet);
     format!(
-        "permit (principal, action == Action::\"release\", resource) when {{ context.launched_by == {launcher:?} }};"
+        "{MARK}permit (principal, action == Action::\"release\", resource) when {{ context.launched_by == {launcher:?} }};"
     )
 }
 
@@ -43,14 +51,14 @@ pub fn for_fleet(fleet: &str) -> String {
 pub fn sharing_fleet(line: &str) -> Option<String> {
     let [launcher] = values_in(line, ["launched_by"])?;
     fleet_of_launcher(&launcher)
-        .filter(|fleet| name::is_valid(fleet) && for_fleet(fleet) == line.trim())
+        .filter(|fleet| name::is_valid(fleet) && unmarked(&for_fleet(fleet)) == unmarked(line))
         .map(str::to_owned)
 }
 
 /// Returns the first value for each of these attributes, if a line is a permit that a command may have written.
 fn values_in<const N: usize>(line: &str, attributes: [&str; N]) -> Option<[String; N]> {
     // Parsing is slow, and most other lines differ at their start.
-    let named = line.trim().starts_with("permit (principal, action == ").then(|| NamedValues::of(line))?;
+    let named = unmarked(line).starts_with("permit (principal, action == ").then(|| NamedValues::of(line))?;
     let values = attributes.iter().filter_map(|attribute| named.of_attribute(attribute).next().map(str::to_owned));
     values.collect::<Vec<_>>().try_into().ok()
 }
@@ -75,6 +83,11 @@ impl Permit {
         self.text_with("")
     }
 
+    /// Returns the permit for a key that another machine owns.
+    pub fn text_for_sharing(&self) -> String {
+        format!("{MARK}{}", self.text())
+    }
+
     /// Returns the permit for the key's owner, which must not keep the key once admins assign it to another machine.
     pub fn text_for_owner(&self) -> String {
         self.text_with("context.owns && ")
@@ -88,11 +101,11 @@ impl Permit {
         )
     }
 
-    /// Reads a line that [`Permit::text`] or [`Permit::text_for_owner`] wrote and that no one has changed.
+    /// Reads a line that one of these methods wrote and that no one has changed.
     fn parse(line: &str) -> Option<Self> {
         let [key, instance, launcher] = values_in(line, ["Key", "instance", "launched_by"])?;
         let permit = Self { key: key.parse().ok()?, instance, launcher };
-        (permit.text() == line.trim() || permit.text_for_owner() == line.trim()).then_some(permit)
+        (permit.text() == unmarked(line) || permit.text_for_owner() == line.trim()).then_some(permit)
     }
 }
 
@@ -154,19 +167,21 @@ impl StandardPermit {
         let (grantee, lines) = match (value("Key"), value("instance"), value("launched_by")) {
             (Some(key), Some(instance), Some(launcher)) => {
                 let permit = Permit { key: key.parse().ok()?, instance: instance.clone(), launcher };
-                (Grantee::Machine(instance), vec![permit.text(), permit.text_for_owner()])
+                (Grantee::Machine(instance), vec![permit.text(), permit.text_for_sharing(), permit.text_for_owner()])
             }
             (None, Some(instance), Some(launcher)) => {
                 (Grantee::Machine(instance.clone()), vec![for_one_owner(&instance, &launcher)])
             }
             (None, None, Some(launcher)) => {
                 let fleet = fleet_of_launcher(&launcher)?;
-                (Grantee::Fleet(fleet.to_owned()), vec![for_fleet(fleet)])
+                (Grantee::Fleet(fleet.to_owned()), vec![unmarked(&for_fleet(fleet)).to_owned(), for_fleet(fleet)])
             }
             _ => (Grantee::Owners, vec![FOR_OWNERS.to_owned()]),
         };
-        let is_same =
-            |line: &String| cedar_policy::Policy::parse(None, line).is_ok_and(|known| canonical(&known) == wanted);
+        let is_same = |line: &String| {
+            line.starts_with(MARK) == rule.annotation(SHARED).is_some()
+                && cedar_policy::Policy::parse(None, line).is_ok_and(|known| canonical(&known) == wanted)
+        };
         Some(Self { grantee, line: lines.into_iter().find(is_same)? })
     }
 

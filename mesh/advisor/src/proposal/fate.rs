@@ -404,6 +404,7 @@ fn is_never_refused(document: &Document, body: &Body) -> bool {
         Body::SetOwner(new) => new.owner.is_none() || is_resubmitting,
         Body::SetFleet(_) => is_resubmitting,
         Body::LendKey(loan) => loan.until.0 == 0,
+        Body::WaiveProof(waiver) => waiver.until.is_none(),
         Body::SetInheritance(rule) => rule.after.is_none(),
         Body::SetKeyState(_) | Body::Resume(_) => true,
         other => other.restricts() || other.replaces_voters(),

@@ -2,7 +2,7 @@
 
 use keymesh_wire::body::{
     Body, ClientOperation, Delegation, Forgetting, KeyState, Named, NewRoles, Owner, Role, RoleRevocation, Scope,
-    Target, TokenRule,
+    Subject, Target, TokenRule,
 };
 use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, StatementId};
 
@@ -23,6 +23,7 @@ pub(crate) enum Object {
     RemovedNode(NodeId),
     Name(Named),
     Loan(KeyId, Owner),
+    Waiver(Subject),
     Inheritance(String),
     MaxAge(Scope),
     /// The cancellation of a statement. Every proposal relies on its own.
@@ -114,6 +115,7 @@ pub(crate) fn touched(body: &Body) -> Touched {
         Body::SetName(new) => Touched::replacing([Object::Name(new.object)]),
         Body::Rename(new) => Touched::writing([Object::Name(new.object)]),
         Body::LendKey(loan) => Touched::replacing([Object::Loan(loan.key, loan.machine.clone())]),
+        Body::WaiveProof(waiver) => Touched::replacing([Object::Waiver(waiver.subject.clone())]),
         Body::SetInheritance(rule) => Touched::replacing([Object::Inheritance(rule.fleet.clone())]),
         Body::SetMaxAge(limit) => Touched::replacing([Object::MaxAge(limit.scope)]),
         Body::SetEndorsements(_) => Touched::replacing([Object::Endorsements]),

@@ -4,7 +4,8 @@ use keymesh_mesh::evidence;
 use keymesh_mesh::evidence::tdx::Exception;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{
-    Body, CommitteeSpec, EditOp, EvidenceKind, Forgetting, MaskScope, Named, Revocation, Role, Scope, Subject, Verdict,
+    Body, CommitteeSpec, EditOp, EvidenceKind, Forgetting, MaskScope, Named, ProofWaiver, Revocation, Role, Scope,
+    Subject, Verdict,
 };
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::printable::{count, list_words};
@@ -268,6 +269,14 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             format!("end the loan of key {} to {}", key(&loan.key), loan.machine)
         }
         Body::LendKey(loan) => format!("lend key {} to {} until {}", key(&loan.key), loan.machine, moment(loan.until)),
+        Body::WaiveProof(waiver) => match waiver.until {
+            Some(until) => format!(
+                "let {} get keys without a proof of the instance until {}",
+                waived(&waiver.subject),
+                moment(until)
+            ),
+            None => format!("require a proof of the instance from {} again", waived(&waiver.subject)),
+        },
         Body::SetInheritance(rule) => match rule.after {
             Some(after) => {
                 format!(
@@ -390,9 +399,19 @@ pub fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Opti
         Body::SetOwner(change) => key_path(tenant?, &change.key),
         Body::LendKey(loan) => key_path(tenant?, &loan.key),
         Body::SetInheritance(rule) => rule.fleet.clone(),
+        Body::WaiveProof(ProofWaiver { subject: Subject::Fleet(name) | Subject::Instance(name), .. }) => name.clone(),
         Body::SetKeyState(change) => key_path(tenant?, &change.key),
         _ => return None,
     })
+}
+
+/// Names the machines that a waiver is about.
+pub fn waived(subject: &Subject) -> String {
+    match subject {
+        Subject::Instance(instance) => exact(instance).to_string(),
+        Subject::Fleet(fleet) => format!("the members of fleet {fleet}"),
+        Subject::Agent(agent) => agent.to_string(),
+    }
 }
 
 /// Names the keyrings whose new keys get masks.

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use keymesh_wire::api::Enrolled;
 use keymesh_wire::fleet::{FleetMembership, OwnVersionAdded, VersionRequest};
 use keymesh_wire::ids::{BlobHash, PrincipalId, RootId};
+use keymesh_wire::proof::ProofDuty;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::time::WallTime;
 
+use crate::state::authority::Rule;
 use crate::state::tenant::Claim;
 use crate::view::TenantView;
 
@@ -36,11 +38,14 @@ pub trait Goal {
 pub struct Enrolling {
     pub agent: PrincipalId,
     pub issued: WallTime,
+    /// True if the request has a promise, which the votes have to record.
+    pub promises: bool,
 }
 
 impl Enrolling {
     pub fn of(request: &EnrolmentRequest) -> Self {
-        Self { agent: request.agent, issued: request.issued }
+        let promises = request.fleet.as_ref().is_some_and(|application| application.promise.is_some());
+        Self { agent: request.agent, issued: request.issued, promises }
     }
 }
 
@@ -54,11 +59,15 @@ impl Goal for Enrolling {
     fn reached(&self, tenant: &TenantView) -> (Option<Enrolled>, BTreeSet<RootId>) {
         let membership = |claim: &Claim| {
             let (fleet, until) = (tenant.tenant().fleets.get(claim.facts.fleet()?)?, claim.until?);
-            Some(FleetMembership { renews: fleet.definition.renewal_from(until), until })
+            let duty = if claim.must_prove { ProofDuty::Required } else { ProofDuty::Optional };
+            let proof = tenant.tenant().has(Rule::MEMBERS_PROVE_INSTANCES).then_some(duty);
+            Some(FleetMembership { renews: fleet.definition.renewal_from(until), until, proof })
         };
         let bound = || tenant.agents.get(&self.agent).into_iter().flat_map(|bound| bound.iter());
-        let current =
-            || bound().filter(|(_, agent)| membership(&agent.claim).is_none_or(|known| self.issued < known.renews));
+        let is_current = |known: FleetMembership| {
+            self.issued < known.renews && !(self.promises && known.proof == Some(ProofDuty::Optional))
+        };
+        let current = || bound().filter(|(_, agent)| membership(&agent.claim).is_none_or(is_current));
         // The custodians of one root may have failed, so the agent learns the earliest end.
         let membership = bound().filter_map(|(_, agent)| membership(&agent.claim)).min_by_key(|known| known.until);
         let claim = current().next().map(|(_, agent)| &agent.claim);

@@ -1,7 +1,8 @@
 //! Enrolments in a fleet, and renewals. Both need fresh evidence for the fleet's present rule.
 //!
 //! A renewal repeats the facts of the first enrolment, so that an update of the machine cannot end its membership. Custodians
-//! vote for it only after half of the term, so that a machine cannot fill the document with votes.
+//! vote for it only after half of the term, so that a machine cannot fill the document with votes. The exception is the one
+//! renewal in which a member from before level 7 promises to prove its instance.
 //!
 //! A new machine has to ask within an hour of its launch, so that a later intruder cannot enrol an instance that never ran an
 //! agent. The key that asked in time may then wait for as long as it takes.
@@ -19,6 +20,7 @@ use keymesh_wire::body::{
 use keymesh_wire::evidence::Challenge;
 use keymesh_wire::fleet::Application;
 use keymesh_wire::ids::{BlobHash, NodeId, Nonce, PrincipalId};
+use keymesh_wire::proof::Promise;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::rfc3339;
@@ -30,7 +32,7 @@ use crate::custody::message::RefusalCode;
 use crate::custody::voting::{Refused, because, check_own_seat, note_facts, refused};
 use crate::custody::waiting_machines::Applicant;
 use crate::evidence::EvidenceExpectation;
-use crate::evidence::fleet::{FleetEvidence, MAX_AGE};
+use crate::evidence::fleet::FleetEvidence;
 use crate::mutant::{self, Mutant};
 use crate::policy::facts::further_of;
 use crate::state::authority::Rule;
@@ -75,7 +77,7 @@ pub(super) fn enrol(
         evidence: BlobHash::of(&request.evidence),
         ticket: Nonce::from_bytes([0; 16]),
         launcher: PrincipalId::from_bytes([0; 32]),
-        term: Some(VoteTerm { until: request.issued.plus(fleet.term), admitted: None }),
+        term: Some(VoteTerm { promise: application.promise, ..VoteTerm::until(request.issued.plus(fleet.term)) }),
     };
     if let Some(old) = replaced_agent(state, &vote).filter(|_| bound.is_none()) {
         let sightings = &mut memory.lock().sightings;
@@ -128,9 +130,11 @@ pub(crate) fn complete_vote(
     let lasts = |end: WallTime| requested < fleet.renewal_from(end);
     let own =
         mine.iter().find(|claim| is_same_instance(&claim.facts, &vote.facts)).and_then(|claim| claim.terms.get(me));
-    let is_member =
-        !guarded.is_empty() && guarded.iter().all(|claim| claim.and_then(|claim| claim.until).is_some_and(lasts));
-    if is_member || own.is_some_and(|term| lasts(term.until)) {
+    let knows_proofs = state.has(Rule::MEMBERS_PROVE_INSTANCES);
+    let promises = knows_proofs && vote.term.is_some_and(|term| term.promise.is_some());
+    let is_current = |claim: &Claim| claim.until.is_some_and(lasts) && (claim.must_prove || !promises);
+    let is_member = !guarded.is_empty() && guarded.iter().all(|claim| claim.is_some_and(is_current));
+    if is_member || own.is_some_and(|term| lasts(term.until) && (term.promise.is_some() || !promises)) {
         return Ok(EnrolmentDecision::Known(vote.facts));
     }
     let is_new = bound.is_empty() && !has_created_keys(state, &vote)?;
@@ -138,7 +142,11 @@ pub(crate) fn complete_vote(
         check_in_time(state, me, memory, &vote, now)?;
         check_limit(state, me, fleet, now)?;
     }
-    vote.term = Some(VoteTerm { until, admitted: is_new.then_some(now) });
+    let is_reinstalled = !bound.is_empty() && bound.iter().all(|claim| claim.is_inherited());
+    let must_prove =
+        promises || knows_proofs && (is_new || is_reinstalled || bound.iter().any(|claim| claim.must_prove));
+    let promise = must_prove.then_some(Promise::ProvesInstance);
+    vote.term = Some(VoteTerm { until, admitted: is_new.then_some(now), promise });
     Ok(EnrolmentDecision::Vote(Box::new(vote)))
 }
 
@@ -228,8 +236,7 @@ fn verify_evidence(
     let evidence = decode_evidence(bytes)?;
     let evidence = FleetEvidence::of(&evidence, &fleet.cloud).ok_or_else(lacking)?;
     let claims = fleet.cloud.rule().map(|rule| {
-        let audience = expected.challenge.audience();
-        let claims = view.verify_token(tenant, rule, evidence.token(), &audience, MAX_AGE, expected.now);
+        let claims = view.verify_token(tenant, rule, evidence.token(), expected);
         claims.and_then(|claims| claims.read()).map_err(|error| {
             let code = if error.is_temporary() { RefusalCode::NotReady } else { RefusalCode::EvidenceInvalid };
             refused(code, error.reason(), format!("token: {error}"))
@@ -241,5 +248,7 @@ fn verify_evidence(
         .into())
 }
 
+#[cfg(test)]
+mod proof_tests;
 #[cfg(test)]
 mod tests;

@@ -66,7 +66,7 @@ impl TestFleet {
     }
 
     fn vote_of(&self, custodian: &str, request: &VersionRequest) -> Result<Vote, Reason> {
-        with_reason(decide_version(self.mesh.node(custodian).view(), request, &QuoteStatus::Missing, self.mesh.now))
+        with_reason(decide_version(self.mesh.node(custodian).view(), request, &Attestation::default(), self.mesh.now))
     }
 
     fn submit(&mut self, request: &VersionRequest) -> Result<usize, Reason> {

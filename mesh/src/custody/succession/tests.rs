@@ -23,7 +23,7 @@ struct Story {
 impl Story {
     fn new() -> Self {
         let mut fleet = TestFleet::new();
-        fleet.raise_to_level_6();
+        fleet.raise_to(keymesh_wire::suite::Level(6));
         fleet.redefine(|fleet| fleet.hourly = 9);
         fleet.change(&policy("permit(principal, action, resource) when { context.owns };"));
         fleet.change(&Body::SetInheritance(Inheritance::new("web", Some(Inheritance::SHORTEST))));

@@ -113,7 +113,7 @@ impl Scene {
         self.request(self.shown(&proof, &quote(chip, &proof)).status(&self.view, LATER))
     }
 
-    fn request(&self, quote: QuoteStatus) -> ReleaseRequest {
+    fn request(&self, quote: Attestation) -> ReleaseRequest {
         ReleaseRequest {
             agent: who("cvm"),
             tenant: self.fixture.tenant_id(),
@@ -152,7 +152,7 @@ fn a_session_needs_its_own_valid_quote_whatever_the_policy_says() {
     let scene = Scene::new("true");
     let good = scene.in_session(&Chip::default());
     assert!(matches!(decide(&scene.view, &good, NOW).0, Decision::NeedLease { .. }), "although Intel's files expired");
-    let without = scene.request(QuoteStatus::Missing);
+    let without = scene.request(Attestation::default());
     assert_eq!(scene.refusal(&without), NO_QUOTE);
     assert!(matches!(decide(&scene.view, &without, NOW).0, Decision::Refuse));
     assert!(scene.keeps(&good) && !scene.keeps(&without));
@@ -175,13 +175,13 @@ fn a_session_needs_its_own_valid_quote_whatever_the_policy_says() {
     ] {
         assert_invalid(scene.refusal(&scene.request(scene.shown(&proof, &bytes).status(&scene.view, LATER))), words);
     }
-    let long = ShownQuote::of(&proof, scene.fixture.tenant_id(), Some(&vec![0; limits::EVIDENCE_BYTES + 1]));
+    let long = ShownQuote::of(&proof, scene.fixture.tenant_id(), Some(&vec![0; limits::QUOTE_BYTES + 1]));
     assert_eq!(long.expect_err("too long").code, Code::Malformed);
 
     let tenant = scene.view.tenant(&good.tenant).expect("served");
     assert!(good.remembered.quote.is_enough_for(tenant, &who("cvm")));
-    assert!(!QuoteStatus::Missing.is_enough_for(tenant, &who("cvm")));
-    assert!(QuoteStatus::Missing.is_enough_for(tenant, &who("agent")));
+    assert!(!Attestation::default().is_enough_for(tenant, &who("cvm")));
+    assert!(Attestation::default().is_enough_for(tenant, &who("agent")));
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn policies_read_the_measurements_of_the_fresh_quote() {
 
     let scene = Scene::new(&format!("context.measured.contains({:?})", register("rtmr1", 0xa1)));
     assert_eq!(scene.refusal(&scene.in_session(&Chip::default())), None);
-    assert_eq!(scene.refusal(&scene.request(QuoteStatus::Assumed)), None);
+    assert_eq!(scene.refusal(&scene.request(Attestation::ASSUMED)), None);
     let altered = scene.in_session(&with_register(2, 0xb1));
     let reason = scene.refusal(&altered).expect("refused").to_string();
     assert!(reason.ends_with(&format!("the machine shows {}", register("rtmr1", 0xb1))), "{reason}");
@@ -277,9 +277,9 @@ fn the_quote_of_an_old_request_is_not_verified() {
     let scene = Scene::new("true");
     let proof = scene.proof("cvm", 1);
     let shown = scene.shown(&proof, &quote(&Chip::default(), &proof));
-    let status = |issued| QuoteStatus::of(Some(shown.clone()), issued, &scene.view, LATER);
-    assert!(matches!(status(LATER), QuoteStatus::Valid(_)));
-    assert_eq!(status(WallTime(LATER.0 - scene.view.clock_tolerance.0 - 1)), QuoteStatus::Missing);
+    let status = |issued| Attestation::of(Some(shown.clone()), issued, &scene.view, LATER);
+    assert!(matches!(status(LATER).quote, QuoteStatus::Valid(_)));
+    assert_eq!(status(WallTime(LATER.0 - scene.view.clock_tolerance.0 - 1)), Attestation::default());
 }
 
 #[test]
@@ -335,7 +335,7 @@ fn an_exception_needs_level_5_and_also_ends_for_an_open_session() {
         let tenants = [(proof.tenant, Arc::new(held.expect("a tenant")))].into_iter().collect();
         let view = View { tenants, ..copy(&scene.view) };
         let mut shown = scene.shown(&proof, &quote(&Chip { components: [4; 16], ..Chip::default() }, &proof));
-        assert_eq!(matches!(shown.status(&view, LATER), QuoteStatus::Valid(_)), counts, "{level}");
-        assert!(matches!(shown.status(&view, WallTime(LATER.0 + 1)), QuoteStatus::Invalid(_)));
+        assert_eq!(matches!(shown.status(&view, LATER).quote, QuoteStatus::Valid(_)), counts, "{level}");
+        assert!(matches!(shown.status(&view, WallTime(LATER.0 + 1)).quote, QuoteStatus::Invalid(_)));
     }
 }

@@ -127,6 +127,14 @@ impl Rule {
     pub(crate) const COMPLETED_RESTORES_STAY: Self = Self(Level(6));
     /// Machines mark their disks, and successors ask for the keys. Nodes report who needs or uses a key.
     pub const DISKS_HAVE_SUCCESSORS: Self = Self(Level(6));
+    /// New members of fleets prove their instances with each request, and older ones can promise to.
+    pub const MEMBERS_PROVE_INSTANCES: Self = Self(Level(7));
+    /// A key with an owner goes to other machines only by a permit that is marked as sharing.
+    pub const OWNED_KEYS_ARE_RESERVED: Self = Self(Level(7));
+    /// A key that a client's registration has named is released only for clients.
+    pub(crate) const NAMED_KEYS_ARE_FOR_CLIENTS: Self = Self(Level(7));
+    /// Admins can name the next agent of a machine that has a ticket, which then needs no other one.
+    pub const AGENTS_HAVE_NAMED_SUCCESSORS: Self = Self(Level(7));
     /// Statements without effect are set aside, and authors have accounts.
     pub(crate) const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 

@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use keymesh_wire::body::{Body, ClientProtocol, Credential, NewClient};
+use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::TenantState;
+use super::{Key, TenantState};
+use crate::state::authority::Rule;
 use crate::state::graph::{Graph, Index};
 
 /// The clients of each keyring, by name.
@@ -98,6 +100,20 @@ impl TenantState {
             || credentials.any(|known| matches!(known, Credential::AccessKey { secret, .. } if secret == id))
     }
 
+    /// Returns true if a key is for the clients of gateways: they stored it, it encrypts their index, or it is their credential. That
+    /// outlasts the client, so that its revocation opens nothing.
+    ///
+    /// A key that admins created, and then named in a registration, may also open a disk. So it counts only from level 7 on.
+    pub(crate) fn is_for_clients(&self, id: &KeyId, key: &Key) -> bool {
+        let Some(gateways) = self.gateways.get(&key.keyring) else { return key.attributes.is_some() };
+        let creator = key.versions.first().filter(|first| !first.is_own).and_then(|first| first.author);
+        key.attributes.is_some()
+            || self.credentials_of_clients.contains(id)
+            || self.keys_of_clients.contains(id) && self.has(Rule::NAMED_KEYS_ARE_FOR_CLIENTS)
+            || key.has_name(key.keyring, INDEX_KEY)
+            || creator.is_some_and(|creator| gateways.contains(&creator))
+    }
+
     /// Returns true if a client of Tang uses a key. That protocol needs P-256, which no mask protects.
     pub fn is_for_tang(&self, keyring: &KeyringId, key: &KeyId) -> bool {
         let mut clients = self.clients.get(keyring).into_iter().flat_map(BTreeMap::values);
@@ -134,6 +150,12 @@ impl TenantState {
             gateways.entry(new.keyring).or_default().extend(&new.gateways);
         }
         self.gateways = gateways.into_iter().collect();
+        let registrations = named.values().flat_map(|statements| &statements.registrations);
+        self.keys_of_clients = registrations.clone().flat_map(|(_, new)| new.keys.iter().copied()).collect();
+        let secret =
+            |known: &Credential| if let Credential::AccessKey { secret, .. } = known { Some(*secret) } else { None };
+        self.credentials_of_clients =
+            registrations.flat_map(|(_, new)| new.credentials.iter().filter_map(secret).chain(new.index)).collect();
         let mut clients: BTreeMap<KeyringId, BTreeMap<String, Client>> = BTreeMap::new();
         for ((keyring, name), statements) in named {
             if let Some(client) = statements.client(graph) {

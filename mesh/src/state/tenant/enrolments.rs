@@ -71,12 +71,15 @@ pub struct Claim {
     /// The end of its membership, once it is bound.
     #[serde(skip)]
     pub until: Option<WallTime>,
+    /// True if it is a member that has to prove its instance with each request.
+    #[serde(skip)]
+    pub must_prove: bool,
 }
 
 impl Claim {
     /// Creates a claim whose votes never end.
     pub fn new(agent: PrincipalId, facts: InstanceFacts, votes: BTreeSet<NodeId>) -> Self {
-        Self { agent, facts, votes, terms: BTreeMap::new(), until: None }
+        Self { agent, facts, votes, terms: BTreeMap::new(), until: None, must_prove: false }
     }
 }
 
@@ -139,6 +142,8 @@ struct Ballot<'g> {
     /// The votes that the admins who support a later root had seen, by the root's index, with their ends.
     seen: BTreeMap<(usize, NodeId), WallTime>,
     terms: BTreeMap<NodeId, VoteTerm>,
+    /// The custodians who cast a vote without a promise.
+    unpromised: BTreeSet<NodeId>,
 }
 
 impl Ballot<'_> {
@@ -146,20 +151,34 @@ impl Ballot<'_> {
         let launched = self.votes.entry(voter).or_default();
         *launched = vote.facts.pending.max(*launched);
         // A dishonest custodian must not end the enrolment of a machine that has a ticket.
-        let term =
-            vote.term.filter(|_| vote.facts.fleet().is_some()).unwrap_or(VoteTerm { until: NEVER, admitted: None });
+        let term = vote.term.filter(|_| vote.facts.fleet().is_some()).unwrap_or(VoteTerm::until(NEVER));
         let known = self.terms.entry(voter).or_insert(term);
-        *known = VoteTerm { until: known.until.max(term.until), admitted: known.admitted.max(term.admitted) };
+        *known = VoteTerm {
+            until: known.until.max(term.until),
+            admitted: known.admitted.max(term.admitted),
+            promise: known.promise.max(term.promise),
+        };
+        self.unpromised.extend(term.promise.is_none().then_some(voter));
         for (place, _) in roots.iter().enumerate().filter(|(_, root)| root.seen.contains(&index)) {
             let end = self.seen.entry((place, voter)).or_default();
             *end = term.until.max(*end);
         }
     }
 
-    fn claim(&self, pending: WallTime, until: Option<WallTime>) -> Claim {
+    /// Returns true if an honest custodian has recorded a promise, or if the machine was never bound without one. So a dishonest
+    /// custodian can neither lock out an older agent nor exempt a new one.
+    fn must_prove(&self, roots: &[EnrolmentVoters]) -> bool {
+        let promised = self.terms.values().filter(|term| term.promise.is_some()).count();
+        let binds = |counts: &dyn Fn(&NodeId) -> bool| roots.iter().any(|root| root.is_enough(counts));
+        let needs_promises =
+            || binds(&|node| self.votes.contains_key(node)) && !binds(&|node| self.unpromised.contains(node));
+        promised > 0 && (roots.iter().all(|root| promised > root.faults) || needs_promises())
+    }
+
+    fn claim(&self, roots: &[EnrolmentVoters], pending: WallTime, until: Option<WallTime>) -> Claim {
         let terms = self.terms.iter().filter(|(_, term)| term.until != NEVER).map(|(voter, term)| (*voter, *term));
         let (facts, votes) = (InstanceFacts { pending, ..self.facts.clone() }, self.votes.keys().copied().collect());
-        Claim { agent: self.agent, facts, votes, terms: terms.collect(), until }
+        Claim { agent: self.agent, facts, votes, terms: terms.collect(), until, must_prove: self.must_prove(roots) }
     }
 
     fn order(&self) -> (PrincipalId, [&str; 6], &Option<FurtherFacts>) {
@@ -266,7 +285,7 @@ impl EnrolmentVoters {
         let mut launches: Vec<WallTime> = ballot.votes.values().copied().collect();
         launches.sort_unstable_by(|one, other| other.cmp(one));
         let pending = launches.get(self.faults).or(launches.last()).copied().unwrap_or(ballot.facts.pending);
-        Some(ballot.claim(pending, Some(end).filter(|end| *end != NEVER)))
+        Some(ballot.claim(all, pending, Some(end).filter(|end| *end != NEVER)))
     }
 }
 
@@ -306,8 +325,8 @@ impl Enrolment {
         for vote @ (.., EnrolmentVote { agent, facts, .. }) in votes.iter().copied() {
             let known = ballots.iter().position(|known| known.agent == *agent && is_same_instance(known.facts, facts));
             let place = known.unwrap_or_else(|| {
-                let (votes, seen, terms) = Default::default();
-                ballots.push(Ballot { agent: *agent, facts, votes, seen, terms });
+                let (votes, seen, terms, unpromised) = Default::default();
+                ballots.push(Ballot { agent: *agent, facts, votes, seen, terms, unpromised });
                 ballots.len() - 1
             });
             ballots[place].add(vote, roots);
@@ -328,7 +347,7 @@ impl Enrolment {
             let bound = holders
                 .iter()
                 .filter(|(_, held)| held.agent == ballot.agent && is_same_instance(&held.facts, ballot.facts));
-            Arc::new(ballot.claim(pending, bound.filter_map(|(_, held)| held.until).max()))
+            Arc::new(ballot.claim(roots, pending, bound.filter_map(|(_, held)| held.until).max()))
         });
         let claims: Vec<Arc<Claim>> = claims.collect();
         // The claims are sorted by agent.

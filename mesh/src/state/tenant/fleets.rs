@@ -2,7 +2,7 @@
 //!
 //! A later definition replaces those that its author had seen. While concurrent ones differ, no machine enrols or renews (I4).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -26,6 +26,9 @@ pub struct Fleet {
     pub definition: NewFleet,
     /// Concurrent definitions that differ from it.
     pub conflicts: Vec<NewFleet>,
+    /// The issuers that any of its definitions has named. Members prove their instances with their tokens.
+    #[serde(skip)]
+    pub issuers: BTreeSet<String>,
 }
 
 impl TenantState {
@@ -78,12 +81,13 @@ impl TenantState {
             }
         }
         let fleets = named.into_iter().filter_map(|(name, all)| {
+            let issuers = all.iter().filter_map(|(_, new)| Some(new.cloud.rule()?.issuer.clone())).collect();
             let newest = graph.newest(all, |(index, _)| *index).into_iter();
             let mut newest: BTreeMap<StatementId, NewFleet> =
                 newest.map(|(index, new)| (graph.entries()[index].statement.id(), new.clone())).collect();
             let (statement, definition) = newest.pop_first()?;
             let conflicts = newest.into_values().filter(|other| *other != definition).collect();
-            Some((name.to_owned(), Fleet { statement, definition, conflicts }))
+            Some((name.to_owned(), Fleet { statement, definition, conflicts, issuers }))
         });
         self.fleets = fleets.collect();
     }

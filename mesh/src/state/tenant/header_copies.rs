@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::header_copy::HeaderChange;
 use keymesh_wire::ids::{BlobHash, KeyId, PrincipalId};
+use keymesh_wire::time::WallTime;
 use serde::Serializer;
 
 use super::TenantState;
@@ -22,6 +23,8 @@ pub type HeaderCopies = OrdMap<(KeyId, PrincipalId), Arc<StoredHeader>>;
 pub struct StoredHeader {
     /// The change that counts.
     pub change: HeaderChange,
+    /// The time of the volume's first change. Every version of the key since then has opened the volume's own key.
+    pub since: WallTime,
     /// The ciphertexts of the other changes.
     pub(super) replaced: Vec<BlobHash>,
     /// The ciphertext that nodes keep. There is none if the copy was removed, or its key is destroyed or unknown.
@@ -38,11 +41,12 @@ impl TenantState {
         // A copy prevails over a removal with the same time, because losing it is worse.
         let latest = changes.clone().max_by_key(|change| (change.time, change.ciphertext, change.agent));
         let is_live = self.keys.get(&of.0).is_some_and(|key| key.state < KeyState::Destroyed);
+        let since = changes.clone().map(|change| change.time).min().unwrap_or_default();
         let stored = latest.map(|latest| {
             let replaced =
                 changes.filter_map(|change| change.ciphertext).filter(|hash| Some(*hash) != latest.ciphertext);
             let wanted = latest.ciphertext.filter(|_| is_live);
-            Arc::new(StoredHeader { change: latest.clone(), replaced: replaced.collect(), wanted })
+            Arc::new(StoredHeader { change: latest.clone(), since, replaced: replaced.collect(), wanted })
         });
         if self.header_copies.get(&of) == stored.as_ref() {
             return;

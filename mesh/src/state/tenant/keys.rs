@@ -41,6 +41,9 @@ pub struct Key {
     /// The machine for which `context.owns` is true.
     #[serde(skip_serializing_if = "is_default")]
     pub owner: Option<Box<Owner>>,
+    /// True if it has an owner, or lacks one only until admins' assignments are settled.
+    #[serde(skip)]
+    pub is_reserved: bool,
     /// Absent if there is nothing to say.
     #[serde(skip_serializing_if = "tenures::is_plain")]
     pub tenure: Option<Box<Tenure>>,
@@ -80,15 +83,37 @@ pub(super) struct KeyRow {
     attributes: Option<BlobHash>,
     earlier_attributes: Option<Box<EarlierAttributes>>,
     owner: Option<Box<Owner>>,
+    is_reserved: bool,
     tenure: Option<Box<Tenure>>,
 }
 
-record!(KeyRow { keyring, names, versions, state, erase_after, attributes, earlier_attributes, owner, tenure });
+record!(KeyRow {
+    keyring,
+    names,
+    versions,
+    state,
+    erase_after,
+    attributes,
+    earlier_attributes,
+    owner,
+    is_reserved,
+    tenure
+});
 
 impl From<&Key> for KeyRow {
     fn from(key: &Key) -> Self {
-        let Key { keyring, names, versions, state, erase_after, attributes, earlier_attributes, owner, tenure } =
-            key.clone();
+        let Key {
+            keyring,
+            names,
+            versions,
+            state,
+            erase_after,
+            attributes,
+            earlier_attributes,
+            owner,
+            is_reserved,
+            tenure,
+        } = key.clone();
         Self {
             keyring,
             names: names.into(),
@@ -98,6 +123,7 @@ impl From<&Key> for KeyRow {
             attributes,
             earlier_attributes,
             owner,
+            is_reserved,
             tenure,
         }
     }
@@ -105,8 +131,18 @@ impl From<&Key> for KeyRow {
 
 impl From<KeyRow> for Key {
     fn from(row: KeyRow) -> Self {
-        let KeyRow { keyring, names, mut versions, state, erase_after, attributes, earlier_attributes, owner, tenure } =
-            row;
+        let KeyRow {
+            keyring,
+            names,
+            mut versions,
+            state,
+            erase_after,
+            attributes,
+            earlier_attributes,
+            owner,
+            is_reserved,
+            tenure,
+        } = row;
         versions.shrink_to_fit();
         Self {
             keyring,
@@ -117,6 +153,7 @@ impl From<KeyRow> for Key {
             attributes,
             earlier_attributes,
             owner,
+            is_reserved,
             tenure,
         }
     }
@@ -213,6 +250,7 @@ impl Key {
             erase_after: None,
             attributes: None,
             earlier_attributes: None,
+            is_reserved: false,
             owner,
             tenure: None,
         };

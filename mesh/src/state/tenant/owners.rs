@@ -8,7 +8,7 @@ use keymesh_wire::body::{Body, InstanceFacts, KeyState, NewKey, Owner, OwnerChan
 use keymesh_wire::ids::KeyId;
 
 use super::{Key, TenantState};
-use crate::state::authority::Authority;
+use crate::state::authority::{Authority, Rule};
 use crate::state::graph::{Graph, Index};
 
 impl Key {
@@ -19,6 +19,11 @@ impl Key {
 }
 
 impl TenantState {
+    /// Returns true if a key goes only to its owner and borrowers, unless a permit is marked as sharing.
+    pub fn is_reserved(&self, key: &Key) -> bool {
+        key.is_reserved && self.has(Rule::OWNED_KEYS_ARE_RESERVED)
+    }
+
     /// Returns the keys that have an owner and are not destroyed. This reads all keys in memory.
     pub fn owned_keys(&self) -> impl Iterator<Item = (KeyId, &Owner)> {
         let live = self.keys.iter().filter(|(_, key)| key.state != KeyState::Destroyed);
@@ -52,6 +57,20 @@ pub(super) fn after_assignments(
     let is_replaced = |index: Index| newest.iter().any(|(later, _)| graph.precedes(index, *later));
     let mut waiting = all().filter(|(index, _)| authority.is_agreed(*index) && !is_replaced(*index));
     waiting.all(|(_, next)| next == Some(&*owner)).then_some(owner)
+}
+
+/// Returns true if a key lacks an owner only because assignments conflict, or wait for their block.
+pub(super) fn is_between_owners(
+    graph: &Graph,
+    authority: &Authority<'_>,
+    was_owned: bool,
+    statements: &[Index],
+) -> bool {
+    let all = statements.iter().filter_map(|index| Some((*index, assignment(graph, *index)?.owner.is_some())));
+    let newest = graph.newest(all.clone().filter(|(index, _)| authority.is_effective(*index)), |(index, _)| *index);
+    let is_replaced = |index: Index| newest.iter().any(|(later, _)| graph.precedes(index, *later));
+    let waiting = all.filter(|(index, _)| authority.is_agreed(*index) && !is_replaced(*index));
+    was_owned && newest.is_empty() || newest.iter().copied().chain(waiting).any(|(_, has_owner)| has_owner)
 }
 
 /// Returns the keys with an assignment that is not in effect. Its support can change without a statement about the key.

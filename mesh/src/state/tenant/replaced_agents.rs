@@ -5,6 +5,9 @@
 //!
 //! A fleet has no tickets, so the admins' decision or the custodians' transfer names the new agent. The votes for the old one then
 //! bind the instance to the new one, but have ended. So it gets keys only once custodians have verified its own evidence.
+//!
+//! From level 7 on, admins can also name the next agent of a machine with a ticket. Its votes never end, so that agent gets keys at
+//! once, and the machine can change to a sealed key without a moment in which neither key works.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -86,8 +89,9 @@ pub(super) fn votes_after_replacements<'g>(
         }
     }
     for (.., vote) in votes.iter_mut().filter(|(.., vote)| former.contains(&vote.agent)) {
-        if let Some((agent, term)) = present.filter(|present| *present != vote.agent).zip(vote.term) {
-            let term = Some(VoteTerm { until: INHERITED, ..term });
+        let is_moved = vote.term.is_some() || authority.has(Rule::AGENTS_HAVE_NAMED_SUCCESSORS);
+        if let Some(agent) = present.filter(|present| is_moved && *present != vote.agent) {
+            let term = vote.term.map(|term| VoteTerm { until: INHERITED, ..term });
             *vote = Cow::Owned(EnrolmentVote { agent, term, ..EnrolmentVote::clone(vote) });
         }
     }

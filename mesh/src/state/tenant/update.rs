@@ -130,10 +130,13 @@ impl TenantState {
             erasures: OrdMap::new(),
             clients: OrdMap::new(),
             gateways: OrdMap::new(),
+            keys_of_clients: OrdSet::new(),
+            credentials_of_clients: OrdSet::new(),
             evidence_roots: BTreeMap::new(),
             unendorsed_roots: BTreeSet::new(),
             fleets: OrdMap::new(),
             inheritance: BTreeMap::new(),
+            waivers: BTreeMap::new(),
             enrolments: OrdMap::new(),
             tickets: OrdMap::new(),
             denials: OrdMap::new(),
@@ -364,8 +367,10 @@ impl TenantState {
         let key = Key::fold(graph, authority, &statements, votes.decided, only_suspends).map(|key| {
             let (mut tenure, transfer) = Tenure::fold(graph, authority, &statements);
             tenure.destructions = Destructions::fold(graph, authority, statement_index, all.iter().copied());
+            let was_owned = key.owner.is_some();
             let owner = owners::after_assignments(graph, authority, (key.owner, transfer), &all);
-            Key { owner, tenure: tenure.boxed(), ..key }
+            let is_reserved = owner.is_some() || owners::is_between_owners(graph, authority, was_owned, &all);
+            Key { owner, is_reserved, tenure: tenure.boxed(), ..key }
         });
         self.put_key(id, key);
     }
@@ -494,6 +499,7 @@ impl TenantState {
         self.fold_clients(graph, &valid);
         self.fold_fleets(graph, &valid);
         self.fold_inheritance(graph, &valid);
+        self.fold_waivers(graph, authority, &valid);
         self.fold_replaced_agents(graph, &valid);
         self.fold_revoked_rights(graph, &valid);
         self.fold_quotas(graph, authority);

@@ -158,6 +158,7 @@ impl TenantState {
         (seen.pending, seen.quarantined) = (Vec::new(), Vec::new());
         seen.recovery_sets = BTreeMap::new();
         seen.replaced_agents.clear();
+        seen.waivers.clear();
         if !renews {
             // Teams name issuers in the rules of their clients.
             seen.evidence_roots.retain(|_, (kind, _)| *kind == EvidenceKind::OidcToken);

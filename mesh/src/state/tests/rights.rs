@@ -139,12 +139,12 @@ fn a_newer_level_needs_a_majority_of_admins_or_nodes() {
         let mut builder = DocumentBuilder::tenant(&["ann", "bob"], 1);
         builder.sign("ann", &grant("eve", Role::Launcher, Scope::Tenant));
         for author in authors {
-            builder.add(unknown(&identity(author), builder.document(), builder.heads(), 7));
+            builder.add(unknown(&identity(author), builder.document(), builder.heads(), 8));
         }
         builder.document_now().above()
     };
-    assert_eq!(with(&["ann", "bob"]), Some(Level(7)));
-    assert_eq!(with(&["n1", "n2", "n3"]), Some(Level(7)));
+    assert_eq!(with(&["ann", "bob"]), Some(Level(8)));
+    assert_eq!(with(&["n1", "n2", "n3"]), Some(Level(8)));
     assert_eq!(with(&["ann", "n1", "n2", "eve", "mallory"]), None);
 }
 

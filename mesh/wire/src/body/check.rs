@@ -217,6 +217,11 @@ impl Body {
             Self::MarkDisk(signed) if signed.is_authentic() => Ok(()),
             Self::MarkDisk(_) => Err(BodyError::Range { field: "signature", range: "the agent's signature" }),
             Self::VoteTransfer(transfer) => owner(&transfer.from.machine).and(owner(&transfer.to.machine)),
+            Self::WaiveProof(waiver) => match &waiver.subject {
+                Subject::Instance(instance) => text("instance", instance, 256),
+                Subject::Fleet(fleet) => name(fleet),
+                Subject::Agent(_) => Err(BodyError::Range { field: "subject", range: "a machine or a fleet" }),
+            },
             Self::LendKey(loan) => owner(&loan.machine),
             Self::DeclareUnused(destructions) => list("destructions", destructions, limits::LIFT_TARGETS),
             Self::ReportNeed(_) | Self::ReportUse(_) => Ok(()),

@@ -3,8 +3,9 @@
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::{InstanceFacts, Owner, Scope, TokenRule, WrappedVersion};
+use super::{InstanceFacts, Owner, Scope, Subject, TokenRule, WrappedVersion};
 use crate::ids::{BlobHash, KeyId, KeyringId, PrincipalId, TenantId};
+use crate::proof::Promise;
 use crate::time::{Millis, WallTime};
 use crate::{codec, limits, name};
 
@@ -104,6 +105,32 @@ pub struct VoteTerm {
     /// The time at which the custodian counted the machine as a new one; absent for a renewal.
     #[n(1)]
     pub admitted: Option<WallTime>,
+    /// Present if the machine has to prove its instance with each request ([`crate::proof`]).
+    #[n(2)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promise: Option<Promise>,
+}
+
+impl VoteTerm {
+    /// Returns the times of a renewal without a promise.
+    pub fn until(until: WallTime) -> Self {
+        Self { until, admitted: None, promise: None }
+    }
+}
+
+/// Lets a machine, or all members of a fleet, get keys without proving their instances.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+pub struct ProofWaiver {
+    #[n(0)]
+    pub subject: Subject,
+    /// Absent to end the waivers for this subject.
+    #[n(1)]
+    pub until: Option<WallTime>,
+}
+
+impl ProofWaiver {
+    /// The longest time for which a waiver counts, from the date of its proposal.
+    pub const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 }
 
 /// One of the keys that a machine can create. Its id and name follow from the owner, so no other machine can claim them.

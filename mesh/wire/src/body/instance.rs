@@ -189,13 +189,14 @@ pub struct ReplacedAgents {
     pub instance: InstanceName,
     #[n(1)]
     pub agents: Vec<PrincipalId>,
-    /// In a fleet, the agent that takes their place at once. Without one, any agent with a ticket can, once they are revoked.
+    /// The agent that takes their place at once; below level 7, only in a fleet. Without one, any agent with a ticket can, once they
+    /// are revoked.
     #[n(2)]
     pub successor: Option<PrincipalId>,
 }
 
 impl ReplacedAgents {
-    /// Returns the replacement of a member's agent.
+    /// Returns the replacement of an agent by a named one.
     pub fn by(instance: &str, agent: PrincipalId, successor: PrincipalId) -> Self {
         Self { successor: Some(successor), ..Self::new(instance, [agent]) }
     }

@@ -39,6 +39,7 @@ const RECORDS: Starts = &[
     (Reason::QuoteInvalid, &["the machine's fresh quote is invalid"]),
     (Reason::Cloned, &["two machines use the agent's key", "alarm: two machines use the agent's key"]),
     (Reason::RolledBack, &["the agent shows an older state"]),
+    (Reason::KeyOfClients, &["the key belongs to clients "]),
     (Reason::NoPolicy, &["nothing permits: no policy "]),
     (Reason::NoPermit, &["nothing permits: no permit "]),
     (Reason::Forbidden, &["forbidden by "]),

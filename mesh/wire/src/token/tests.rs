@@ -21,7 +21,7 @@ fn refusal(trusted: &Signer, token: impl AsRef<[u8]>) -> Option<Reason> {
     let issuer = Issuer { name: "ci".into(), iss: "https://ci.example".into(), keys };
     let rule = TokenRule { issuer: "ci".into(), claims: [("sub".into(), "7".into())].into() };
     let (now, tolerance) = (WallTime(NOW * 1000), Millis::seconds(30));
-    let verifier = Verifier { issuer: Some(&issuer), fetched: &KeysByAddress::new(), now, tolerance };
+    let verifier = Verifier { issuer: Some(&issuer), fetched: &KeysByAddress::new(), keys_last: None, now, tolerance };
     verifier.verify(&rule, token.as_ref(), "keys", Millis::seconds(600)).err().map(|error| error.reason())
 }
 

@@ -402,7 +402,7 @@ fn messages_of_fleets_match_the_golden_files() {
     use keymesh_wire::fleet::{Application, VersionRequest};
     use keymesh_wire::request::EnrolmentRequest;
 
-    let application = Application { fleet: "web".into(), nonce: Nonce::from_bytes([0x29; 16]) };
+    let application = Application { fleet: "web".into(), nonce: Nonce::from_bytes([0x29; 16]), promise: None };
     let EnrolmentRequest { suite, tenant, request, agent, issued, .. } = enrolment_request();
     let key = OwnKey { owner: Owner { instance: "aws:1:i-1".into(), launcher: "fleet:web".into() }, number: 1 }
         .id(&tenant, &keyring());
@@ -428,7 +428,7 @@ fn messages_of_fleets_match_the_golden_files() {
 
     let vote =
         bodies().into_iter().find_map(|body| if let Body::VoteEnrolment(vote) = body { Some(vote) } else { None });
-    let term = Some(VoteTerm { until: issued, admitted: Some(issued) });
+    let term = Some(VoteTerm { until: issued, admitted: Some(issued), promise: None });
     let mut vote = EnrolmentVote { term, ..vote.expect("a vote") };
     let further = vote.facts.further.get_or_insert_default();
     (further.attested_by, further.own_keyring) = (vec![keymesh_wire::body::EvidenceKind::OidcToken], Some(keyring()));
@@ -444,7 +444,7 @@ fn messages_of_fleets_match_the_golden_files() {
 fn every_golden_file_is_checked_by_a_test() {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let files = std::fs::read_dir(directory).expect("the directory exists").count();
-    assert_eq!(files, KINDS + 116);
+    assert_eq!(files, KINDS + 117);
 }
 
 fn hybrid_secret() -> HybridSecret {

@@ -321,6 +321,7 @@ pub fn bodies() -> Vec<Body> {
         )),
     ]);
     bodies.extend(succession_bodies());
+    bodies.push(Body::WaiveProof(ProofWaiver { subject: Subject::Fleet("web".into()), until: Some(WallTime(12)) }));
     bodies
 }
 
@@ -382,6 +383,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::DeclareUnused(_)
         | Body::ReportNeed(_)
         | Body::ReportUse(_)
+        | Body::WaiveProof(_)
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)
@@ -457,7 +459,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 106;
+pub const KINDS: usize = 107;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

@@ -61,8 +61,8 @@ fn another_suite_is_refused() {
 fn an_unknown_body_is_accepted_only_for_a_higher_level() {
     let body = b"\x82\x18\x63\x80".to_vec();
     assert!(matches!(read(Statement { body: body.clone(), ..plain() }), Err(StatementError::Body(_))));
-    let above = read(Statement { body, level: Level(7), ..plain() }).expect("kept");
-    assert_eq!(above.content(), &Content::NewerLevel(Level(7)));
+    let above = read(Statement { body, level: Level(LEVEL.0 + 1), ..plain() }).expect("kept");
+    assert_eq!(above.content(), &Content::NewerLevel(Level(LEVEL.0 + 1)));
     assert!(above.body().is_none());
 }
 

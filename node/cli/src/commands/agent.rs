@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use keymesh_admin::agent;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::machine::revoke;
+use keymesh_admin::machine::{replace, revoke};
 use keymesh_admin::session::env::Env;
+use keymesh_wire::ids::PrincipalId;
 
 use crate::input::confirm::{Consent, apply};
 use crate::output::Output;
@@ -40,15 +41,22 @@ pub enum Command {
         #[command(flatten)]
         consent: Consent,
     },
-    /// Propose that a new agent may take the place of a machine's revoked one, and get all its keys
+    /// Propose that a new agent takes the place of a machine's earlier one, and gets all its keys
     #[command(after_help = "\
-Example:
+Examples:
+  keymesh agent replace db-1 --with who_51f0a2c451f0a2c451f0a2c451f0a2c451f0a2c451f0a2c451f0a2c451f0a2c4
   keymesh agent replace db-1 --as ann.key
 
-Only tenants with several endorsements need this. `keymesh machine add --replace` includes it.")]
+Without --with, the earlier agent has to be revoked, and the new one needs a ticket. Only tenants with several endorsements need that,
+and `keymesh machine add --replace` includes it.")]
     Replace {
         /// The machine, by name or id
         machine: String,
+        /// Change to this sealed key, which `keymesh-agent identity seal` printed on the running machine
+        #[arg(long = "with", value_name = "AGENT")]
+        successor: Option<PrincipalId>,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -58,7 +66,10 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
         Command::Config { out, metadata, keys } => {
             Ok(Output::summary(&agent::configure(env, &out, metadata.as_deref(), &keys)?))
         }
-        Command::Replace { machine } => apply(env, keymesh_admin::machine::replace::agents(env, &machine)?),
+        Command::Replace { machine, successor: None, .. } => apply(env, replace::agents(env, &machine)?),
+        Command::Replace { machine, successor: Some(successor), consent } => {
+            consent.apply(env, replace::with_successor(env, &machine, successor)?)
+        }
         Command::Revoke { agent, reason, consent } => {
             consent.apply(env, revoke::agent(env, &agent, &reason)?.and_then(|env, revoked| Ok(revoked.checked(env))))
         }

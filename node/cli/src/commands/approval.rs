@@ -21,7 +21,7 @@ Example:
   keymesh approval list --as lea.key
 
 A policy requires approval by counting the approvals:
-  permit (principal, action == Action::\"release\", resource) when { context.approvals >= 2 };
+  forbid (principal, action == Action::\"release\", resource) unless { context.approvals >= 2 };
 Approvers need the role `approver`: keymesh role grant lea=who_51f0… approver --scope payments")]
     List,
     /// Show the known facts about a waiting machine, and the approvers' decisions

@@ -5,8 +5,10 @@ mod forget;
 
 use clap::Subcommand;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::machine::{self, fork, revoke};
+use keymesh_admin::machine::{self, fork, revoke, waive};
 use keymesh_admin::session::env::Env;
+use keymesh_admin::text::time::parse_span;
+use keymesh_wire::time::Millis;
 
 use crate::input::confirm::Consent;
 use crate::input::paging::PageArgs;
@@ -66,6 +68,27 @@ Examples:
 
 Forgotten instances still get no keys and cannot enrol again. If their revocation is lifted, they are back in the lists.")]
     Forget(forget::Forget),
+    /// Let a fleet's members get keys without proving their instances, while their cloud issues no evidence
+    #[command(after_help = "\
+Examples:
+  keymesh machine waive-proof fleet:web --for 4h
+  keymesh machine waive-proof i-0abc0abc0abc0abc0 --end
+
+Meanwhile, a snapshot of their disks gets their keys. A waiver needs endorsements, but no block, so it also works in a partition. One
+admin can end it.")]
+    WaiveProof {
+        /// The member, as in `revoke`, or all members as fleet:NAME
+        #[arg(value_name = "MACHINE|fleet:NAME")]
+        whom: String,
+        /// Let the waiver last this long, up to 7d
+        #[arg(long = "for", value_name = "TIME", default_value = "4h", value_parser = parse_span)]
+        lasts: Millis,
+        /// End the waiver
+        #[arg(long, conflicts_with = "lasts")]
+        end: bool,
+        #[command(flatten)]
+        consent: Consent,
+    },
     /// Refuse both machines that used the same key
     #[command(after_help = "Example:\n  keymesh machine reject i-0abc0abc0abc0abc0 --as ann.key")]
     Reject {
@@ -88,6 +111,9 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         }
         Command::Forget(forget) => forget::run(env, &forget),
         Command::Accept { instance, consent } => consent.apply(env, fork::accept(env, &instance)?),
+        Command::WaiveProof { whom, lasts, end, consent } => {
+            consent.apply(env, waive::proof(env, &whom, (!end).then_some(lasts))?)
+        }
         Command::Reject { instance, consent } => consent.apply(env, fork::reject(env, &instance)?),
     }
 }

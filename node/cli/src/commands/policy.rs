@@ -26,7 +26,7 @@ Examples:
 
 A policy that every release in zone aws/eu-west-1a needs, for machines that `deploy` launched:
   permit (principal, action == Action::\"release\", resource)
-  when { context.zone == \"aws/eu-west-1a\" && context.launched_by == \"deploy\" };
+  when { context.owns && context.zone == \"aws/eu-west-1a\" && context.launched_by == \"deploy\" };
 
 Two annotations before a permit define what agents do with open volumes when access to the key ends:
   @when_revoked(\"close\")      nothing, suspend, close or poweroff

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::tenant::{self, NewTenant};
-use keymesh_admin::upgrade;
+use keymesh_admin::upgrade::{self, SharedKeys};
 use keymesh_client::known_history::Fingerprint;
 use keymesh_wire::body::EditOp;
 use keymesh_wire::name::new_name;
@@ -59,11 +59,17 @@ and providers.")]
 Example:
   keymesh tenant upgrade acme --as ann.key
 
-More than half of the admins have to agree. Until then, keys open, and admins can revoke and repair, but make no other change.
-New tenants begin with the newest rules.")]
+More than half of the admins have to agree. If a machine would lose a key that it does not own, the command lists it and stops.
+Below level 6, admins can revoke and repair, but make no other change. New tenants begin with the newest rules.")]
     Upgrade {
         /// Tenant, by name or id [default: that of --tenant or the context]
         name: Option<String>,
+        /// Mark the permits that give machines the keys of others, so that they keep their effect
+        #[arg(long)]
+        keep_sharing: bool,
+        /// Accept that machines lose the keys that they neither own nor have borrowed
+        #[arg(long, conflicts_with = "keep_sharing")]
+        stop_sharing: bool,
         #[command(flatten)]
         consent: Consent,
     },
@@ -209,7 +215,14 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
             apply(env, tenant::describe(env, edits)?)
         }
         Command::Set { endorsements } => apply(env, tenant::set_endorsements(env, endorsements)?),
-        Command::Upgrade { name, consent } => consent.apply(env, upgrade::tenant(env, name.as_deref())?),
+        Command::Upgrade { name, keep_sharing, stop_sharing, consent } => {
+            let shared = match (keep_sharing, stop_sharing) {
+                (true, _) => SharedKeys::Keep,
+                (_, true) => SharedKeys::Stop,
+                _ => SharedKeys::Refuse,
+            };
+            consent.apply(env, upgrade::tenant_with(env, name.as_deref(), shared)?)
+        }
         Command::PostQuantum(command) => post_quantum::run(env, &command),
         Command::TrustReport { name, all } => {
             Ok(Output::summary_unless(&tenant::trust_report(env, name.as_deref())?, all))

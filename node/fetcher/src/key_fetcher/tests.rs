@@ -31,8 +31,13 @@ impl Scene {
         let issuer = Issuer { name: "ci".into(), iss: "iss".into(), keys: IssuerKeys::Published(address) };
         let rule = TokenRule { issuer: "ci".into(), claims: [("sub".into(), "job".into())].into() };
         let token = oidc::token(key, &oidc::claims("iss", "job", "aud", second));
-        let verifier =
-            Verifier { issuer: Some(&issuer), fetched: &self.fetcher.keys(), now: now.wall, tolerance: Millis(0) };
+        let verifier = Verifier {
+            issuer: Some(&issuer),
+            fetched: &self.fetcher.keys(),
+            keys_last: Some(keymesh_wire::token::KEYS_LIFETIME),
+            now: now.wall,
+            tolerance: Millis(0),
+        };
         let refusal = verifier.verify(&rule, token.as_bytes(), "aud", Millis(0)).err();
         (refusal.map(|error| error.reason()), self.server.connections())
     }

@@ -8,6 +8,7 @@
 //! DIR/archive.redb     the past of tenants, computed from the store        [`archive`]
 //! DIR/mesh.copy        the mesh's members, for a node that lost its store  [`mesh_copy`]
 //! DIR/addresses.copy   the nodes' current addresses                        [`mesh_copy`]
+//! DIR/issuer-keys.json the last fetched keys of issuers                    [`issuer_keys`]
 //! DIR/slots/           shares, sealed, rewritable, erasable                [`slots`]
 //! DIR/cells/DOC        small ciphertexts, one file per document            [`cells`]
 //! DIR/blobs/DOC/       larger ones by hash, one directory per document     [`blobs`]
@@ -34,6 +35,7 @@ pub mod ciphertexts;
 pub mod cold_store;
 pub mod error;
 mod files;
+pub(crate) mod issuer_keys;
 pub mod lock;
 pub(crate) mod mesh_copy;
 mod pinned;

@@ -89,7 +89,7 @@ impl Lockouts {
         } else if place.load(Ordering::Relaxed) == mark
             && matches!(
                 record.cause(),
-                Some(Reason::NoPolicy | Reason::NoPermit | Reason::Forbidden | Reason::PolicyError)
+                Some(Reason::NoPolicy | Reason::NoPermit | Reason::NotShared | Reason::Forbidden | Reason::PolicyError)
             )
             && let Some(policies) = policies(&tenant)
         {

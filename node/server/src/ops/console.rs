@@ -16,7 +16,7 @@ use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::proposal::Details;
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_entries::visible_part::VisiblePart;
-use keymesh_mesh::release::QuoteStatus;
+use keymesh_mesh::release::Attestation;
 use keymesh_mesh::state::tenant::Fleet;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::{TenantView, View};
@@ -47,7 +47,7 @@ const MAX_EXAMINED_TENANTS: usize = 10_000;
 
 /// Returns the principal and tenant with whose rights a visitor reads.
 pub(crate) fn caller_of(visitor: &Visitor) -> Caller {
-    Caller { principal: visitor.principal, tenant: visitor.tenant, quote: QuoteStatus::Missing }
+    Caller { principal: visitor.principal, tenant: visitor.tenant, quote: Attestation::default() }
 }
 
 /// A tenant as a visitor sees it.
@@ -242,7 +242,7 @@ fn tenants_of(view: &View, principal: PrincipalId, after: Option<TenantId>) -> T
             break;
         }
         last = Some(*tenant);
-        let caller = Caller { principal, tenant: *tenant, quote: QuoteStatus::Missing };
+        let caller = Caller { principal, tenant: *tenant, quote: Attestation::default() };
         let sees = |reader: Reader<'_>| {
             reader.ensure_document().is_ok() || reader.state().visible_to(&reader.principal).is_some()
         };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::custody::succession::{self, ReportTally, member};
 use keymesh_mesh::custody::voting::Vote;
+use keymesh_mesh::release::{Attestation, ShownQuote};
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::audit::AuditRecord;
@@ -62,6 +63,13 @@ impl Node {
                 Ok(answer)
             }
             Content::Mark(signed) => {
+                let shown = ShownQuote::of(&report, report.tenant, sent.quote.as_deref())?;
+                let shown = Attestation::of(shown, report.issued, &view, clock::wall());
+                if let Some(record) = succession::refusal_of_mark(&view, &report, &shown, clock::wall()) {
+                    self.may_refuse(allowance)?;
+                    self.audit.record(&record).await?;
+                    return Err(WireError::refused());
+                }
                 let (tenant, vote) = (report.tenant, Vote::Mark(signed.clone()));
                 self.input_with_reply(|reply| Input::Vote { tenant, vote, reply }).await.map(|_| answer)
             }

@@ -11,7 +11,7 @@ use keymesh_mesh::custody::collect::{Intake, PartialCollector, intake};
 use keymesh_mesh::custody::gateway::{as_release, is_for_client};
 use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
-use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
+use keymesh_mesh::release::{Attestation, ShownQuote, Source};
 use keymesh_wire::api::QuorumReleased;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::gateway::{GatewayRequest, GatewayUse};
@@ -49,7 +49,7 @@ impl Node {
         let memory = &self.custodian.memory;
         let mut asked = as_release(&request, memory.history(None));
         let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
-        asked.remembered.quote = QuoteStatus::of(shown, request.issued, &view, clock::wall());
+        asked.remembered.quote = Attestation::of(shown, request.issued, &view, clock::wall());
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided =
             Decided::gateway(memory, &view, &request, hybrid.as_ref(), asked.remembered.clone(), clock::now());

@@ -14,7 +14,7 @@ use keymesh_mesh::custody::collect::{Intake, Next, PartialCollector, intake};
 use keymesh_mesh::custody::message::{CustodyMessage, RefusalCode};
 use keymesh_mesh::custody::partial::as_release;
 use keymesh_mesh::custody::request::{key_to_forward, quote_to_forward};
-use keymesh_mesh::release::{QuoteStatus, ShownQuote, Source};
+use keymesh_mesh::release::{Attestation, ShownQuote, Source};
 use keymesh_wire::api::{QuorumRelease, QuorumReleased};
 use keymesh_wire::envelope::{Signable, Verified};
 use keymesh_wire::error::{Code, WireError};
@@ -85,7 +85,7 @@ impl Node {
         let remembered = self.custodian.memory.history(VerifiedReceipt::of(&request).as_ref());
         let mut asked = as_release(&request, remembered);
         let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
-        asked.remembered.quote = QuoteStatus::of(shown, request.issued, &view, clock::wall());
+        asked.remembered.quote = Attestation::of(shown, request.issued, &view, clock::wall());
         if request.receipt.is_for_new_slot() {
             self.spare_approvals(&view, &asked, Source::Custodians)?;
         }

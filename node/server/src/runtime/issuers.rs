@@ -1,4 +1,4 @@
-//! Fetches the keys of the issuers that fleets name, and passes them to the core.
+//! Fetches the keys of the issuers that fleets name, stores them, and passes them to the core.
 //!
 //! Other issuers are only for logins at gateways. Nodes often cannot reach them, and never see their tokens.
 
@@ -9,17 +9,29 @@ use keymesh_fetcher::{FetchSettings, KeyFetcher, POLL_INTERVAL};
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::KeyAddress;
+use keymesh_wire::time::Millis;
+use keymesh_wire::token::KeysByAddress;
 
 use crate::clock;
+use crate::disk::issuer_keys::IssuerKeysFile;
 use crate::node::Node;
 use crate::node::conditions::served_tenants;
 
 /// Maximum number of addresses that are fetched for one tenant. Each AWS account has its own.
 const MAX_ADDRESSES: usize = 256;
 
+/// Interval at which unchanged keys are stored with the time of their last fetch, which decides about new machines.
+const REWRITE_INTERVAL: Millis = Millis::seconds(3600);
+
 /// Keeps the keys current.
-pub async fn follow(node: Arc<Node>, settings: FetchSettings) {
-    let (mut fetcher, mut published) = (KeyFetcher::new(settings), node.published());
+pub(crate) async fn follow(node: Arc<Node>, settings: FetchSettings, file: IssuerKeysFile) {
+    let mut stored = Arc::new(file.read().unwrap_or_else(|error| {
+        node.warn(format!(
+            "cannot read the stored keys of issuers, so members get no keys until these are fetched: {error}"
+        ));
+        KeysByAddress::new()
+    }));
+    let (mut fetcher, mut published) = (KeyFetcher::with_keys(settings, (*stored).clone()), node.published());
     let (mut wanted, mut skipped) = (BTreeSet::new(), 0);
     published.mark_changed();
     loop {
@@ -27,7 +39,18 @@ pub async fn follow(node: Arc<Node>, settings: FetchSettings) {
             (wanted, skipped) = limited(served_tenants(&node.view()).map(addresses_of));
         }
         if fetcher.poll(&wanted, clock::now()) {
-            node.input(Input::IssuerKeys(fetcher.keys())).await;
+            let keys = fetcher.keys();
+            node.input(Input::IssuerKeys(keys.clone())).await;
+            if !is_stored(&keys, &stored) {
+                let (file, new) = (file.clone(), keys.clone());
+                match tokio::task::spawn_blocking(move || file.write(&new))
+                    .await
+                    .unwrap_or_else(|error| Err(error.into()))
+                {
+                    Ok(()) => stored = keys,
+                    Err(error) => node.warn(format!("cannot store the keys of issuers for the next start: {error}")),
+                }
+            }
         }
         let failed = fetcher.failures().map(|(_, problem)| problem.to_string());
         let too_many = (0..skipped).map(|_| format!("the fleets of a tenant have more than {MAX_ADDRESSES} issuers"));
@@ -36,9 +59,17 @@ pub async fn follow(node: Arc<Node>, settings: FetchSettings) {
     }
 }
 
+/// Returns true if the file has the same keys, from a fetch that is not much older.
+fn is_stored(keys: &KeysByAddress, stored: &KeysByAddress) -> bool {
+    keys.keys().eq(stored.keys())
+        && keys.values().zip(stored.values()).all(|(new, old)| {
+            let ((new, fetched), (old, written)) = (new.content(), old.content());
+            new == old && fetched.distance(written) < REWRITE_INTERVAL
+        })
+}
+
 fn addresses_of(tenant: &TenantState) -> BTreeSet<KeyAddress> {
-    let rules = tenant.fleets.values().filter_map(|fleet| fleet.definition.cloud.rule());
-    let names: BTreeSet<&String> = rules.map(|rule| &rule.issuer).collect();
+    let names: BTreeSet<&String> = tenant.fleets.values().flat_map(|fleet| &fleet.issuers).collect();
     let named = tenant.issuers().filter(|(_, issuer)| names.contains(&issuer.name));
     named.filter_map(|(_, issuer)| issuer.address().cloned()).collect()
 }

@@ -48,6 +48,7 @@ use crate::backup::{Backups, NodeData, Writer};
 use crate::config::{Config, ConfigError};
 use crate::critical_tasks::CriticalTasks;
 use crate::disk::error::DiskError;
+use crate::disk::issuer_keys::IssuerKeysFile;
 use crate::disk::{DataDir, Space};
 use crate::doors::console::{self, ConsoleError};
 use crate::doors::{BindError, Door, native};
@@ -419,7 +420,10 @@ fn start_tasks(
         critical.spawn("queries to the core", health::watch_core(node.clone())),
         critical.spawn("health", health::watch(node.clone(), files)),
         critical.spawn("ages of keys", lifetimes::watch(node.clone())),
-        critical.spawn("keys of issuers", issuers::follow(node.clone(), config.issuers.clone())),
+        critical.spawn(
+            "keys of issuers",
+            issuers::follow(node.clone(), config.issuers.clone(), IssuerKeysFile::in_directory(data.path())),
+        ),
         critical.spawn("introduction of new nodes", introduce::run(node.clone())),
         critical.spawn("index of the audit log", index_audit(node.clone())),
         critical.spawn("copies of audit records", record_copies::writer::run(node.clone())),

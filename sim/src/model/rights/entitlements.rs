@@ -189,6 +189,7 @@ impl<'s> Rights<'s> {
             | Body::SetInheritance(_)
             | Body::LendKey(_)
             | Body::DeclareUnused(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
+            Body::WaiveProof(_) => tenant && self.is_at_level_7() && self.is_admin(from, &who),
             Body::UndoDeactivations(undone) => {
                 let has_rights = self.admins_from(from).contains(&undone.author)
                     || self.placed(from).contains_key(&undone.author)

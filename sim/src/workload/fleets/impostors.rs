@@ -114,7 +114,7 @@ impl Run {
     fn forged_vote(&mut self, node: usize, member: usize) -> Option<Body> {
         let (owner, now) = (self.owner(member), self.world.time());
         let (_, real) = self.facts_at(node)?.votes.get(&owner.instance)?.first()?.clone();
-        let lasting = |until| Some(VoteTerm { until, admitted: None });
+        let lasting = |until| Some(VoteTerm { until, admitted: None, promise: None });
         Some(match self.place(6) {
             0 => Body::VoteEnrolment(EnrolmentVote { term: None, ..real }),
             1 => Body::VoteEnrolment(EnrolmentVote { term: lasting(now.plus(Millis::seconds(1800))), ..real }),

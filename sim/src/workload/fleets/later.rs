@@ -168,6 +168,7 @@ impl Run {
         }
         let question =
             agent.asks_for(tenant, (key, Some(version)), Receipt::default(), self.world.at(), &mut self.world.rng);
+        let question = self.proved(member, question);
         let data = self.open_blindly(node, &question)?;
         if self.world.monitor.model.data(&key, &version) != Some(&data) {
             self.world.violation(format!("I11: version {version} of {key} opens with other bytes"));

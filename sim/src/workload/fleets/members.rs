@@ -1,6 +1,7 @@
 //! The machines of fleets: they are launched, renew, stop, request keys and are cloned.
 
 use keymesh_mesh::evidence::Evidence;
+use keymesh_mesh::release::Attestation;
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::evidence::Challenge;
@@ -9,7 +10,7 @@ use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::request::{EnrolmentRequest, Receipt};
 use keymesh_wire::suite::Suite;
 
-use crate::agents::{Agent, request_id};
+use crate::agents::{Agent, BlindRelease, request_id};
 use crate::cloud::{Token, Vm};
 use crate::collect::{Collected, Gathered};
 use crate::draw;
@@ -22,8 +23,10 @@ use crate::world::{Handle, Outcome, World};
 #[derive(Debug)]
 pub(super) struct Member {
     pub agent: Agent<Vm>,
-    /// True while it does not renew. It still requests keys, as a thief of its disk would.
+    /// True while it does not renew. It still requests keys.
     pub is_stopped: bool,
+    /// True if admins have been asked to waive its proof.
+    pub is_waived: bool,
     /// Its last request for a version.
     pub last_version: Option<VersionRequest>,
 }
@@ -37,7 +40,7 @@ impl Run {
     pub(super) fn launch(&mut self, node: usize, fleet: &'static str) {
         let agent = Agent::new(self.new_vm(fleet), &mut self.world.rng);
         self.world.plant_identity("an agent's", &agent.identity);
-        self.fleets.members.push(Member { agent, is_stopped: false, last_version: None });
+        self.fleets.members.push(Member { agent, is_stopped: false, is_waived: false, last_version: None });
         self.renew(node, self.fleets.members.len() - 1);
     }
 
@@ -73,7 +76,7 @@ impl Run {
     /// Returns a request for the fleet of a machine's role, still without evidence, and the token for it.
     pub(super) fn application(&mut self, agent: PrincipalId, vm: Vm) -> (EnrolmentRequest, Token) {
         let tenant = self.tenants[TENANT].id;
-        let application = Application { fleet: vm.role.into(), nonce: nonce(&mut self.world.rng) };
+        let application = Application { fleet: vm.role.into(), nonce: nonce(&mut self.world.rng), promise: None };
         let token = self.world.token(vm, Challenge::of_fleet(&tenant, &application, &agent).audience());
         let request = EnrolmentRequest {
             suite: Suite::V1,
@@ -118,7 +121,8 @@ impl Run {
         match self.key_at(TENANT, node).filter(|_| draw::chance(&mut self.world.rng, 500)) {
             Some(known) if known.leased => {
                 let agent = &self.fleets.members[member].agent;
-                let request = agent.release_request(self.tenants[TENANT].id, known.key, &mut self.world.rng);
+                let mut request = agent.release_request(self.tenants[TENANT].id, known.key, &mut self.world.rng);
+                request.remembered.quote = Attestation::ASSUMED;
                 self.request_release(TENANT, node, request);
             }
             Some(known) => self.request_key(node, member, known.key, Receipt::default()),
@@ -126,7 +130,7 @@ impl Run {
         }
     }
 
-    /// Starts another machine from a copy of a member's disk. It tries to renew, and sometimes both open the volume.
+    /// Starts another machine from a copy of a member's disk. It tries to renew. Sometimes the original also returns to that copy.
     pub(super) fn clone_member(&mut self, node: usize, member: usize) {
         let (agent, original) = (self.fleets.members[member].agent.id(), self.fleets.members[member].agent.instance);
         let copy = self.new_vm(original.role);
@@ -145,7 +149,18 @@ impl Run {
     pub(super) fn request_key(&mut self, node: usize, member: usize, key: KeyId, receipt: Receipt) {
         let (agent, tenant) = (&self.fleets.members[member].agent, self.tenants[TENANT].id);
         let question = agent.asks_with(tenant, key, receipt, self.world.at(), &mut self.world.rng);
+        let question = self.proved(member, question);
         self.request_blindly(TENANT, node, question);
+    }
+
+    /// Adds a member's proof to its request.
+    pub(super) fn proved(&mut self, member: usize, question: BlindRelease) -> BlindRelease {
+        BlindRelease { proof: self.proof(member, &Challenge::of_request(&question.signed)), ..question }
+    }
+
+    pub(super) fn proof(&mut self, member: usize, request: &Challenge) -> Option<Vec<u8>> {
+        let agent = &self.fleets.members[member].agent;
+        Some(codec::encode(&self.world.prove(agent.instance, agent.id(), request)))
     }
 }
 

@@ -5,6 +5,7 @@
 use keymesh_mesh::masks::{Authors, Recipient};
 use keymesh_wire::body::{MaskScope, OwnKey, Owner, launcher_of_fleet};
 use keymesh_wire::envelope::Verified;
+use keymesh_wire::evidence::Challenge;
 use keymesh_wire::fleet::VersionRequest;
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::label::{CapsuleLabel, CapsulePurpose};
@@ -57,7 +58,8 @@ impl Run {
         self.world.describe_act(|| format!("{} adds a version to {key:?} at n{}", agent.instance.name(), node + 1));
         let (request, issued) = (request_id(&mut self.world.rng), self.world.time());
         let signed = Verified::sign(VersionRequest { request, issued, agent: agent.id(), ..version }, &agent.identity);
-        let handle = self.world.collect_key_votes(node, &signed);
+        let proof = self.proof(member, &Challenge::of_request(&signed));
+        let handle = self.world.collect_key_votes(node, &signed, proof);
         self.wait(handle, PendingRequest::Member { node, member });
     }
 

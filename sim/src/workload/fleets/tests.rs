@@ -9,6 +9,7 @@ use keymesh_wire::time::{Millis, WallTime};
 
 use super::impostors::Flaw;
 use super::members::Member;
+use super::thieves::Forgery;
 use crate::agents::Agent;
 use crate::cloud;
 use crate::workload::Run;
@@ -86,6 +87,39 @@ fn each_impostor_is_refused_for_its_own_flaw() {
     });
 }
 
+const CONTRIBUTED: &str = "contributions to blind releases";
+
+fn boot(run: &mut Run) {
+    let receipt = keymesh_wire::request::Receipt::after(None, "disk", "original", [1; 16]);
+    run.request_key(0, 0, run.own_key(0, 1), receipt);
+}
+
+#[test]
+fn a_snapshot_gets_nothing_and_does_not_hold_its_machine() {
+    passes(|run| {
+        let before = run.world.monitor.coverage.of(CONTRIBUTED);
+        Forgery::ALL
+            .into_iter()
+            .for_each(|forgery| leads_to(run, "requests of snapshots", |run| run.use_snapshot(0, 0, forgery)));
+        assert_eq!(run.world.monitor.coverage.of(CONTRIBUTED), before);
+        leads_to(run, CONTRIBUTED, boot);
+        assert!(run.tenant_at(0).expect("the tenant").histories.values().all(|history| history.forks.is_empty()));
+        run.waive_proof(0).expect("a calm network");
+        leads_to(run, CONTRIBUTED, |_| ());
+    });
+}
+
+#[test]
+fn members_boot_in_a_partition_with_restarted_nodes_and_an_unreachable_issuer() {
+    passes(|run| {
+        run.world.issuer.blocked.extend(0..run.world.machines());
+        run.world.restart_all();
+        run.world.cut(&[4]);
+        run.pass(30_000);
+        leads_to(run, CONTRIBUTED, boot);
+    });
+}
+
 #[test]
 fn limits_are_reached_and_ended_machines_return() {
     passes(|run| {
@@ -105,7 +139,7 @@ fn a_machine_that_waited_for_the_limit_enrols_after_its_first_hour_and_a_restart
         let (member, launched) = (run.fleets.members.len(), WallTime(run.world.time().0 - 3_590_000));
         let vm = cloud::Vm { launched, ..run.new_vm("web") };
         let agent = Agent::new(vm, &mut run.world.rng);
-        run.fleets.members.push(Member { agent, is_stopped: false, last_version: None });
+        run.fleets.members.push(Member { agent, is_stopped: false, is_waived: false, last_version: None });
         is_refused(run, Reason::FleetLimit, |run| run.renew(0, member));
         run.world.restart_all();
         run.pass(30_000);

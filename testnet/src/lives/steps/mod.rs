@@ -30,6 +30,7 @@ mod reinstallation;
 mod reports;
 pub mod roots;
 pub(crate) mod second_tenant;
+mod snapshots;
 mod tenant_file;
 pub mod time;
 
@@ -55,6 +56,7 @@ static TOPICS: &[&[Step]] = &[
     confidential::STEPS,
     evidence::STEPS,
     fleets::STEPS,
+    snapshots::STEPS,
     disks::STEPS,
     people::STEPS,
     clients::STEPS,

@@ -46,7 +46,7 @@ pub(super) const POWER_CUTS: Step<FirstBoot> = Step {
 };
 
 const POLICY: &str = r#"@when_revoked("close")
-permit (principal, action == Action::"release", resource) when { context.launched_by == "fleet:recovery" };
+@shared permit (principal, action == Action::"release", resource) when { context.launched_by == "fleet:recovery" };
 "#;
 
 const CLOSE: &str = "systemctl stop srv-data.mount\nkeymesh-agent volume close srv_data";

@@ -26,7 +26,7 @@ grep '"digest":' /run/header"#;
 
 pub(super) const ROOTS: Step<FirstBoot> = Step {
     name: "roots",
-    title: "Two machines encrypt their roots before their services start, get no key of the other, and boot after their terms",
+    title: "Two machines encrypt their roots before their services start, get no key of the other, and boot after their terms; a snapshot does not",
     run: |scenario, report| {
         let ((mesh, site), image) =
             (scenario.clear()?, Image { stock: Stock::Ubuntu, ..Image::complete(Provider::Gcp, Service::Disabled) });
@@ -36,6 +36,11 @@ pub(super) const ROOTS: Step<FirstBoot> = Step {
         let mut second = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
         let of_second = encrypt(&mut second, report)?;
         promised!(of_first.iter().zip(&of_second).all(|(one, other)| one != other), "both have {of_first:?}");
+        let mut copy = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
+        copy.machine.disks.copy_system_of(&first.machine.disks)?;
+        copy.boot("")?;
+        report.say(format!("a snapshot on another instance: {}", copy.wait_for("this disk is a copy")?));
+        promised!(!copy.cut_power()?.contains("the service reads"), "the snapshot has booted");
         thread::sleep(TERM);
         for (member, [own, _], [other, _]) in
             [(&mut first, &of_first, &of_second), (&mut second, &of_second, &of_first)]

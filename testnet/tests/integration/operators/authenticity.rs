@@ -58,6 +58,9 @@ fn a_revocation_is_not_undone_and_names_what_is_left() {
     settle(&mesh);
     run(&agent, &["volume", "rotate", "--file", &file], 0);
     settle(&mesh);
+    assert_eq!(revoke()["complete"], false, "eve can have kept the key that encrypts the data");
+    run(&agent, &["volume", "reencrypt", "--file", &file], 0);
+    settle(&mesh);
     assert_eq!(revoke()["complete"], true);
     assert_eq!(json(&agent, &["volume", "status", "--check", "--file", &file])["volumes"][0]["real_key"], true);
 

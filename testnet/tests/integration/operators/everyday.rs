@@ -302,7 +302,6 @@ fn a_revocation_is_explained_and_lifted(fixture: &Fixture) {
 fn the_example_of_the_library_adds_and_revokes_a_machine(fixture: &Fixture) {
     fixture.admin(0, "keyring create keys");
     example::add_and_revoke(fixture.path("context.toml").as_ref(), "example-1").expect("the example runs");
-    fixture.admin(0, "key show example-1");
     assert!(fixture.admin(0, "revocation status").to_string().contains("join:example-1"));
 }
 

@@ -6,6 +6,7 @@ mod new_disks;
 mod observed;
 mod promises;
 mod renewals;
+mod snapshots;
 mod successors;
 mod templates;
 mod tenant_file;

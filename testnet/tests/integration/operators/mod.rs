@@ -26,6 +26,7 @@ mod released;
 mod removal;
 mod repair;
 mod replacement;
+mod right_machine;
 mod rights;
 mod rotation;
 mod service_key;

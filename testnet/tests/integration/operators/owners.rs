@@ -128,8 +128,9 @@ fn a_key_moves_only_by_an_assignment(fixture: &Fixture) {
 
 fn a_wider_permit_is_named(fixture: &Fixture) {
     for (name, condition, is_wider) in [("app-1", "", true), ("app-2", " && context.owns", false)] {
-        let policy =
-            format!("permit (principal, action, resource) when {{ context.launched_by == \"admin\"{condition} }};");
+        let policy = format!(
+            "@shared permit (principal, action, resource) when {{ context.launched_by == \"admin\"{condition} }};"
+        );
         fs::write(fixture.path("shared.cedar"), policy).expect("written");
         fixture.admin(0, "policy set lab/shared --file @shared.cedar");
         let added = fixture.admin(0, &format!("machine add {name} --key lab/shared/{name} --out @x.join"));

@@ -312,9 +312,9 @@ keymesh-agent --config agent.toml volume unlock --test --file adopted.img
 for tenant in $tenants; do
     for admin in ann bob; do
         keymesh tenant upgrade $tenant --as $admin.key --json > $tenant.level
-        ! grep -q '"level": *6' $tenant.level || break
+        ! grep -q '"level": *7' $tenant.level || break
     done
-    grep -q '"level": *6' $tenant.level
+    grep -q '"level": *7' $tenant.level
 done
 keymesh-agent --config agent.toml volume unlock --test --file data.img
 "#;

@@ -18,6 +18,7 @@ use super::{carry_out, check_boot, describe, refused, survey, swap_warning, undo
 use crate::commands::boot::loader;
 use crate::commands::failure::Failure;
 use crate::commands::fleet;
+use crate::commands::identity::sealing;
 use crate::commands::initramfs::{self, Tool};
 use crate::commands::report::print_stderr;
 use crate::commands::settings::Settings;
@@ -57,8 +58,7 @@ pub(in crate::commands) fn progress() -> Result<Progress, Failure> {
             thread::sleep(INTERVAL);
         }
     }
-    let machine = Machine::default();
-    if machine.mappings().iter().any(|one| machine.mounted(one).is_some_and(|(_, place)| place == Path::new("/"))) {
+    if !Machine::default().below_root().is_empty() {
         return Ok(Progress::Encrypted);
     }
     match Plan::read(folder()).map_err(Failure::other)?.map(|plan| plan.stage) {
@@ -118,6 +118,9 @@ pub(in crate::commands) fn prepare(
     generate: impl FnOnce(&mut Settings) -> Result<(KeyId, CheckedKey<NewSlot>), Failure>,
 ) -> Result<(), Failure> {
     fleet::early_boot_problem(&settings).map_or(Ok(()), |problem| Err(refused(problem)))?;
+    if sealing::is_used(&settings) {
+        return Err(sealing::root_needs_passphrase());
+    }
     let tool = Tool::ready()?;
     if let Some(request) = needed_room(tool)? {
         return ask_for_room(tool, &request);

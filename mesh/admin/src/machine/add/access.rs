@@ -167,6 +167,7 @@ impl Needs {
         let permit = match is_owner {
             true if self.is_exception(part, &written) => single.text_for_owner(),
             true => FOR_OWNERS.to_owned(),
+            false if tenant.keys.get(&key).is_some_and(|key| key.is_reserved) => single.text_for_sharing(),
             false => single.text(),
         };
         Ok(Way { key, machine, permit: Some(permit) })

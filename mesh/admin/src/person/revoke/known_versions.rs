@@ -1,10 +1,12 @@
-//! The versions that a person could have known, with the machines that still use them. A rotation changes no volume.
+//! The versions that a person could have known, with the machines that still use them. A rotation changes no volume, and
+//! `volume rotate` changes only its key slots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::{Key, KeyVersion};
+use keymesh_mesh::state::tenant::{Key, KeyVersion, StoredHeader};
 use keymesh_wire::body::KeyState;
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::time::WallTime;
@@ -33,9 +35,19 @@ pub struct KnownVersion {
     pub machines: Vec<String>,
     /// The other machines with access that got it. Nothing shows whether they have encrypted all their data again.
     pub earlier_machines: Vec<String>,
-    /// The machines in both lists that are gateways of the keyring, and have no known volume with the key.
+    /// The machines with a volume whose data has been under one key since this version opened it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exposed_volumes: Vec<String>,
+    /// The machines in the first two lists that are gateways of the keyring, and have no known volume with the key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<String>,
+}
+
+impl KnownVersion {
+    /// Returns true if a machine is known to depend on this version, or on a key that it reveals.
+    pub fn is_in_use(&self) -> bool {
+        !self.machines.is_empty() || !self.exposed_volumes.is_empty()
+    }
 }
 
 /// Returns the versions of these keys that can still be released, with notes on logs that could not be read completely.
@@ -77,18 +89,36 @@ pub fn read(
         let releases = by_key.get(&Some(known.key)).into_iter().flatten();
         let got: Vec<Use<'_>> = releases.clone().filter_map(used).collect();
         let certain = releases.filter(|release| release.delivery == Delivery::Released).filter_map(used);
-        // `volume rotate` stores a new copy of the header.
-        let copies =
-            tenant.header_copies.iter().filter(|((of, _), copy)| *of == known.key && copy.change.ciphertext.is_some());
-        let volumes = copies.filter_map(|(_, copy)| {
+        // `volume rotate` stores a new copy of the header, and `volume reencrypt` replaces it by one with another name.
+        let copies = tenant.header_copies.iter().filter(|((of, _), _)| *of == known.key).filter_map(|(_, copy)| {
             let present = tenant.enrolments_of(&copy.change.agent).next().map(|(instance, _)| instance.to_owned());
             let instance =
                 present.or_else(|| Some(tenant.former_claim_of(&copy.change.agent)?.facts.instance.clone()))?;
-            Some((instance, version_at(key, None, copy.change.time)?)).filter(|(instance, _)| has_access(instance))
+            has_access(&instance).then_some((instance, copy))
         });
+        let (copies, removed): (Vec<_>, Vec<_>) = copies.partition(|(_, copy)| copy.change.ciphertext.is_some());
+        let volumes = copies
+            .iter()
+            .filter_map(|(instance, copy)| Some((instance.clone(), version_at(key, None, copy.change.time)?)));
+        let exposed = |id: VersionId| {
+            let is_exposed = |(instance, copy): &&(String, &Arc<StoredHeader>)| {
+                let first = version_at(key, None, copy.since).or(key.versions.first());
+                // The first copy can be later than its volume, unless it has replaced another one.
+                let may_be_older = removed.iter().all(|(other, _)| other != instance)
+                    && got.iter().any(|(other, version)| other == instance && version.wrapped.version == id);
+                let version = key.versions.iter().find(|version| version.wrapped.version == id);
+                may_be_older
+                    || first.zip(version).is_some_and(|(first, version)| {
+                        first.time <= version.time && version.time <= copy.change.time.max(first.time)
+                    })
+            };
+            Vec::from_iter(BTreeSet::from_iter(copies.iter().filter(is_exposed).map(|(instance, _)| instance.clone())))
+        };
         let agents = tenant.gateways.get(&key.keyring).into_iter().flatten();
         let gateways = agents.flat_map(|agent| tenant.enrolments_of(agent)).map(|(instance, _)| instance.to_owned());
-        with_machines(known, &got, &certain.collect::<Vec<_>>(), &volumes.collect::<Vec<_>>(), &gateways.collect())
+        let versions =
+            with_machines(known, &got, &certain.collect::<Vec<_>>(), &volumes.collect::<Vec<_>>(), &gateways.collect());
+        versions.into_iter().map(|one| KnownVersion { exposed_volumes: exposed(one.version), ..one }).collect()
     };
     (known.into_iter().flat_map(of_key).collect(), notes)
 }
@@ -129,6 +159,7 @@ fn with_machines(
             key: known.key,
             path: known.path.clone(),
             version: *id,
+            exposed_volumes: Vec::new(),
             earlier_machines: all.difference(&machines).copied().cloned().collect(),
             machines: machines.into_iter().cloned().collect(),
         }
@@ -145,20 +176,31 @@ pub(crate) fn are_only_at_gateways(versions: &[KnownVersion]) -> bool {
 /// Lists the versions, first those that machines use.
 pub fn describe(versions: &[KnownVersion], name: &str) -> Vec<String> {
     let mut sorted: Vec<&KnownVersion> = versions.iter().collect();
-    sorted.sort_by_key(|known| (known.machines.is_empty(), &known.path));
+    sorted.sort_by_key(|known| (!known.is_in_use(), &known.path));
     let line = |known: &&KnownVersion| {
         let mut line = format!("{name} could have known {} of {}", short(&known.version), known.path);
+        let unexposed =
+            |all: &[String]| Vec::from_iter(all.iter().filter(|one| !known.exposed_volumes.contains(one)).cloned());
         let (gateways, others): (Vec<String>, Vec<String>) =
-            known.machines.iter().cloned().partition(|machine| known.gateways.contains(machine));
+            unexposed(&known.machines).into_iter().partition(|machine| known.gateways.contains(machine));
+        if !known.exposed_volumes.is_empty() {
+            line += &format!(
+                "; it reveals the data's key on {}: keymesh-agent volume reencrypt",
+                abridged(&known.exposed_volumes)
+            );
+        }
         if !others.is_empty() {
-            line += &format!("; still in use on {}: keymesh-agent volume rotate", abridged(&others));
+            line += &format!("; still in use on {}: keymesh-agent volume reencrypt", abridged(&others));
         }
         if !gateways.is_empty() {
             line += &format!("; clients of {} still use it, so let them encrypt their data again", abridged(&gateways));
         }
-        if !known.earlier_machines.is_empty() {
-            line +=
-                &format!("; also released to {}, so check what it protects there", abridged(&known.earlier_machines));
+        let earlier = unexposed(&known.earlier_machines);
+        if !earlier.is_empty() {
+            line += &format!(
+                "; also released to {}, so check what it protects there, because a rotation does not encrypt data again",
+                abridged(&earlier)
+            );
         }
         line
     };
@@ -181,12 +223,13 @@ mod tests {
                 version: version(1).version,
                 machines: machines.iter().map(ToString::to_string).collect(),
                 earlier_machines: Vec::new(),
+                exposed_volumes: Vec::new(),
                 gateways: vec!["gw".into()],
             }]
         };
         let (gateway, both) = (used_by(&["gw"]), used_by(&["db", "gw"]));
         assert!(are_only_at_gateways(&gateway) && !are_only_at_gateways(&both));
         assert!(!describe(&gateway, "bob")[0].contains("volume"));
-        assert!(describe(&both, "bob")[0].contains("on db: keymesh-agent volume rotate; clients of gw"));
+        assert!(describe(&both, "bob")[0].contains("on db: keymesh-agent volume reencrypt; clients of gw"));
     }
 }

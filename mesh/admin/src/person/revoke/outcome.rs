@@ -138,7 +138,7 @@ impl PlaceOutcome {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.has_ended_all() && self.known_versions.iter().all(|known| known.machines.is_empty())
+        self.has_ended_all() && !self.known_versions.iter().any(KnownVersion::is_in_use)
     }
 
     /// Returns true if only machines can have something left to do.

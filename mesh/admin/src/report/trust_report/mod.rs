@@ -11,6 +11,7 @@ pub mod own_hardware;
 pub mod people;
 pub mod root;
 mod single_keys;
+pub mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,7 @@ use people::People;
 use root::RootTrust;
 pub use root::committees;
 pub(crate) use root::layout_of;
+use snapshots::MachineGroup;
 
 const LIMITS: &str = "\
 This report cannot know whether custodians share an administrator, a building or another supplier than their provider.
@@ -70,6 +72,9 @@ pub struct TrustReport {
     /// The fleets whose members inherit keys, each with the silence that this needs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub inherits_after_ms: BTreeMap<String, Millis>,
+    /// The machines, by what a snapshot of their disks is worth.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<MachineGroup>,
 }
 
 impl TrustReport {
@@ -91,6 +96,7 @@ impl TrustReport {
             post_quantum: QuantumReport::of(document, tenant, names),
             halts: active.map(|(scope, halt)| KnownHalt::of_tenant(tenant, scope, halt, names)).collect(),
             inherits_after_ms: tenant.inheritance.clone(),
+            snapshots: MachineGroup::all(tenant, now),
         }
     }
 }
@@ -115,6 +121,7 @@ impl TrustReport {
             sections.push("No root: the tenant has no keys, so there is nothing to open.".to_owned());
         }
         sections.push(keyrings::describe(&self.keyrings));
+        sections.extend(self.snapshots.iter().map(MachineGroup::describe));
         sections.push(self.post_quantum.details(view));
         sections.push(LIMITS.to_owned());
         sections.join("\n\n")
@@ -196,6 +203,7 @@ impl TrustReport {
         lines.push(format!("To decide who gets keys: {}", self.people.deciders()));
         lines.push(format!("To change admins and roots: {}", self.people.change_admins.admins()));
         lines.extend(self.post_quantum.facts());
+        lines.extend(self.snapshots.iter().map(MachineGroup::describe));
         if !self.keyrings.is_empty() {
             let mut table = Table::new(["KEYRING", "CLASS", "NODES THAT CAN READ ALL ITS KEYS"]);
             for keyring in self.keyrings.iter().take(MAX_KEYRINGS) {
@@ -245,6 +253,7 @@ mod tests {
         let root = (RootId::from_bytes([2; 32]), true);
         let report = TrustReport {
             inherits_after_ms: BTreeMap::new(),
+            snapshots: Vec::new(),
             tenant: TenantId::from_bytes([9; 32]),
             name: "acme".into(),
             admins: words(&["ann", "bob", "cal"]),

@@ -72,7 +72,7 @@ pub(super) fn find<'r>(
                 let chosen: Vec<Change> = set.iter().map(|place| changes[*place].clone()).collect();
                 let is_found = changed(request.facts, &chosen).is_some_and(|facts| {
                     let subject = PolicyRequest { facts: &facts, ..*request }.subject();
-                    evaluate_prepared(scopes, request.action, &subject, &target).allowed == wanted
+                    evaluate_prepared(scopes, request.action, &subject, &target, request.permits()).allowed == wanted
                 });
                 if is_found {
                     found.push(chosen);

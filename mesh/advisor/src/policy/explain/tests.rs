@@ -45,6 +45,7 @@ fn asked<T>(texts: &[&str], ask: impl FnOnce(&[ScopeHeads<'_>], &PolicyRequest<'
         receipt: true,
         client: None,
         is_owner: false,
+        is_reserved: false,
     };
     let parse = |text: &str| Arc::new(Policy::parse(text).unwrap_or_else(Policy::unreadable));
     let heads: Vec<_> = texts.iter().enumerate().map(|(place, text)| (id(place), parse(text))).collect();

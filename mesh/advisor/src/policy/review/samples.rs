@@ -168,6 +168,7 @@ fn future(tenant: &TenantView, keyring: KeyringId, namespace: NamespaceId, class
         receipt: true,
         client: None,
         is_owner: false,
+        is_reserved: false,
     })
 }
 

@@ -223,7 +223,7 @@ proptest! {
             now: WallTime(0),
             approvals: 0,
             receipt: true,
-            client: None, is_owner: false,
+            client: None, is_owner: false, is_reserved: false,
         };
         let heads = [(StatementId::from_bytes([1; 32]), Arc::new(policy))];
         let verdict = evaluate(&[ScopeHeads { scope: Scope::Tenant, heads: &heads }], &request);

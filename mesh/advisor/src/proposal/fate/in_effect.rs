@@ -48,6 +48,7 @@ pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
         (Body::RequireBackup(required), _, Some(tenant)) => tenant.required_backup == *required,
         (Body::SetInheritance(rule), _, Some(tenant)) => tenant.inheritance.get(&rule.fleet).copied() == rule.after,
         (Body::LendKey(_), _, Some(_)) => is_latest(),
+        (Body::WaiveProof(waiver), _, Some(tenant)) => tenant.waivers.get(&waiver.subject).copied() == waiver.until,
         (Body::PlaceNode(placement), _, Some(tenant)) => tenant.nodes.get(&placement.node) == Some(placement),
         (Body::DisplaceNode(node), _, Some(tenant)) => !tenant.nodes.contains_key(node),
         (Body::DeclareLost(_), Some(_), _) => true,

@@ -18,7 +18,8 @@ fn start(agent: &str) -> (VoteCollector<Enrolling>, std::sync::Arc<View>) {
     let view = fixture.node("n1").view().clone();
     let state = view.tenant(&fixture.tenant_id()).expect("held").tenant();
     let mut collector =
-        VoteCollector::start(state, view.me, Enrolling { agent: who(agent), issued: NOW.wall }).expect("a live root");
+        VoteCollector::start(state, view.me, Enrolling { agent: who(agent), issued: NOW.wall, promises: false })
+            .expect("a live root");
     assert!(collector.needs_own_vote());
     assert_eq!(collector.next(&view, Duration::ZERO), Next::Query([who("n3"), who("n5")].into()));
     (collector, view)
@@ -107,7 +108,7 @@ fn a_custodian_confirms_a_complete_enrolment_of_a_fleet_alone_if_it_can() {
     let view = fixture.node("n1").view().clone();
     let next = |agent: &str, own: Option<Verdict>, elapsed: Duration| {
         let state = view.tenant(&fixture.tenant_id()).expect("held").tenant();
-        let goal = Compared(Enrolling { agent: who(agent), issued: NOW.wall });
+        let goal = Compared(Enrolling { agent: who(agent), issued: NOW.wall, promises: false });
         let mut collector = VoteCollector::start(state, view.me, goal).expect("a live root");
         own.into_iter().for_each(|verdict| collector.receive_own(verdict));
         collector.next(&view, elapsed)

@@ -128,7 +128,7 @@ fn a_custodian_that_missed_the_first_hour_follows_only_enough_votes() {
 fn a_renewal_needs_half_the_term_and_keeps_the_first_facts() {
     let (mut fleet, machine) = with_member();
     let is_reached = |fleet: &TestFleet| {
-        let (node, goal) = (fleet.mesh.node("n2"), Enrolling { agent: who("a"), issued: fleet.now() });
+        let (node, goal) = (fleet.mesh.node("n2"), Enrolling { agent: who("a"), issued: fleet.now(), promises: false });
         goal.reached(node.view().tenant(&fleet.mesh.tenant_id()).expect("the tenant")).0.is_some()
     };
     fleet.wait(15 * DAY - 1);

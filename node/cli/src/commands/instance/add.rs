@@ -30,14 +30,14 @@ use crate::output::Output;
 Examples:
   keymesh machine add db-1                    # then, on it: keymesh-agent join db-1.join --disk DISK --mount DIRECTORY
   keymesh machine add aws:123456789012:i-0abc0abc0abc0abc0 --key payments/disks/web-1
-  keymesh machine add db-1 --key db-1-logs    # a second disk
+  keymesh machine add app-1 --key app-secret  # a key for a service, which your computer creates
   keymesh machine add db-1 --replace          # it was reinstalled, and needs its disks back
 
-The command creates a key that the machine owns, and writes a file with a launch ticket. Treat the file like a password until it
-is used. The first time, it also makes you a launcher and permits owners to get their keys. Other admins may have to agree to
+The command writes a file with a launch ticket, with which the machine creates a key for each of its disks. Treat the file like a
+password until it is used. The first time, it also makes you a launcher and permits owners to get their keys. Other admins may have to agree to
 that. Afterwards, it needs only the roles launcher and key-maker.
 
-A key that the machine does not own needs a permit of its own, and its owner keeps it. To move a key, see `keymesh key assign`.
+A key that the machine does not own needs a permit of its own, marked `@shared`, and its owner keeps it. To move a key, see `keymesh key assign`.
 
 With a name, only the ticket proves who the machine is. With its id in a cloud, the cloud has to confirm that, too; see `keymesh
 evidence trust`.")]
@@ -45,10 +45,10 @@ pub(crate) struct Add {
     /// A new name, or the machine's id in its cloud, such as aws:123456789012:i-0abc0abc0abc0abc0
     #[arg(value_name = "NAME|ID")]
     name: String,
-    /// Give it this key, and create the key if it is missing [default: a new key with the machine's name]
+    /// Give it this key, and create the key if it is missing
     #[arg(long, value_name = "KEY")]
     key: Option<String>,
-    /// Let it create its own keys in this quorum keyring, so that your computer never sees them
+    /// Let it create its own keys in this quorum keyring, so that your computer never sees them [default: default/keys]
     #[arg(long, value_name = "KEYRING", conflicts_with_all = ["key", "no_key"])]
     own_keys: Option<String>,
     /// Only let it enrol, for example as a gateway

@@ -103,6 +103,7 @@ fn two_teams(namespaces: [NamespaceId; 2], keyrings: [KeyringId; 2], key: KeyId)
         state.keyrings.insert(keyring, ring);
     }
     let of_first = Key {
+        is_reserved: false,
         keyring: keyrings[0],
         names: Box::default(),
         versions: Vec::new(),

@@ -45,7 +45,7 @@ impl Scene {
     }
 
     #[track_caller]
-    fn says(&self, line: &str, status: i32, part: &str) -> String {
+    pub(super) fn says(&self, line: &str, status: i32, part: &str) -> String {
         self.typed("admin", line, "y\n", status, part)
     }
 
@@ -135,7 +135,7 @@ fn an_azure_fleet_needs_endorsed_roots_and_a_subscription_of_its_own() {
     assert!(!scene.admin("policy set default/web --file web.cedar").to_string().contains("\"attribute\""));
     let root = scene.admin("root status")["roots"][0]["root"].clone();
     scene.says(&format!("root replace {} --to 2~of~n1~n2~n3", text(&root)), 0, "keymesh fleet file web");
-    scene.says("issuer distrust gcp", 0, "only enrolments and renewals");
+    scene.says("issuer distrust gcp", 0, "this can stop boots");
     scene.mesh.net.kill(&[0]);
     let revoked = scene.mesh.net.cli_as("admin").json(["--tenant", "acme", "fleet", "revoke", "web"]).expect("revoked");
     assert_eq!(revoked.value["subject"]["fleet"], "web");
@@ -343,7 +343,7 @@ fn two_admins_who_set_the_same_policy_at_once_cause_no_conflict() {
     scene.add_bob();
     scene.admin("namespace create shop");
     let (net, file) = (&scene.mesh.net, scene.mesh.net.dir.join("all.cedar"));
-    fs::write(&file, "permit (principal, action, resource);\n").expect("written");
+    fs::write(&file, "@shared permit (principal, action, resource);\n").expect("written");
     let admins = ["admin", "bob"].map(|person| library_of(&scene, person));
     let plans = admins.each_ref().map(|env| policy::set(env, "shop", Some(&file)).expect("a plan"));
     plans.into_iter().zip(&admins).for_each(|(plan, env)| drop(plan.apply(env).expect("it is sent")));

@@ -95,7 +95,7 @@ fn exactly_the_announced_members_lose_their_keys_after_a_term() {
 }
 
 #[test]
-fn a_member_boots_without_its_issuer_and_its_initramfs_can_renew() {
+fn a_member_boots_without_its_cloud_under_a_waiver_and_its_initramfs_can_renew() {
     let scene = Scene::new(aws(), "");
     let Account::Aws(sts) = &scene.account else { unreachable!() };
     let machine = scene.start(1);
@@ -110,6 +110,8 @@ fn a_member_boots_without_its_issuer_and_its_initramfs_can_renew() {
     let calls = fs::read_to_string(machine.dir.join("systemctl.log")).expect("calls");
     assert!(calls.contains("enable") && calls.contains("restart"), "{calls}");
     sts.set_enabled(false);
+    run(&scene.join("data.img"), 5, "keymesh machine waive-proof");
+    scene.admin("machine waive-proof fleet:web --for 1h --yes");
     run(&scene.join("data.img"), 0, "cannot renew");
 
     let files =

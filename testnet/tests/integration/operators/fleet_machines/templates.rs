@@ -78,7 +78,7 @@ fn a_new_tenant_adds_a_machine_after_a_fleet_and_is_warned_before_a_node_leaves(
         run(line);
     }
     run("machine add db-1");
-    run("key show default/keys/db-1");
+    run("keyring show default/keys");
     run("tenant displace n4");
     assert!(run("node remove n4").contains("the join files of fleet web may name n4"));
 }

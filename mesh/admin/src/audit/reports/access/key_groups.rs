@@ -1,6 +1,7 @@
 //! Groups the keys about which nodes decide alike, so that a report on 10,000 owners does not need 100 million decisions.
 //!
-//! Within a keyring, a permit can distinguish a key only by its id, its holder and its approvals. A forbid can also read its name.
+//! Within a keyring, a permit can distinguish a key only by its id, its holder and its approvals, and by whether it is reserved for its
+//! owner. A forbid can also read its name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use keymesh_wire::reason::Reason;
 pub(super) struct KeyGroups<'t> {
     /// The keys that a policy may name.
     pub named: Vec<KeyId>,
-    /// All others.
-    pub by_keyring: BTreeMap<KeyringId, Vec<KeyId>>,
+    /// All others, by their keyring and by whether they are reserved.
+    pub by_keyring: BTreeMap<(KeyringId, bool), Vec<KeyId>>,
     /// The keys that each instance owns or has borrowed.
     held: BTreeMap<&'t str, Vec<KeyId>>,
     approved: BTreeMap<PrincipalId, Vec<KeyId>>,
@@ -32,7 +33,7 @@ impl<'t> KeyGroups<'t> {
         for (id, key) in keys.iter().filter_map(|id| Some((*id, tenant.keys.get(id)?))) {
             match values.contains(id.to_string().as_str()) {
                 true => groups.named.push(id),
-                false => groups.by_keyring.entry(key.keyring).or_default().push(id),
+                false => groups.by_keyring.entry((key.keyring, key.is_reserved)).or_default().push(id),
             }
             holders(key).for_each(|holder| groups.held.entry(holder).or_default().push(id));
         }
@@ -80,9 +81,9 @@ mod tests {
         let name = fleet.state().keys[&keys[0]].names.iter().next().cloned().expect("a name");
         let owners = "permit (principal, action, resource) when { context.owns };";
         let all_but_one = format!(
-            "permit (principal, action, resource); forbid (principal, action, resource) when {{ context.claimed.key == {name:?} }};"
+            "@shared permit (principal, action, resource); forbid (principal, action, resource) when {{ context.claimed.key == {name:?} }};"
         );
-        let one_for_all = format!("{owners} permit (principal, action, resource == Key::\"{}\");", keys[5]);
+        let one_for_all = format!("{owners} @shared permit (principal, action, resource == Key::\"{}\");", keys[5]);
         let commented = format!("// see C:\\users, and {}\n{owners}", keys[5]);
         let escaped = one_for_all.replace("key_", "\\u{6b}ey_");
         for (text, pairs, most) in [
@@ -91,6 +92,7 @@ mod tests {
             (owners.to_owned(), 12, 24),
             (one_for_all, 23, 36),
             (all_but_one, 132, 144),
+            ("permit (principal, action, resource);".to_owned(), 12, 24),
         ] {
             fleet.decide(&Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text }));
             let (view, logs) = (fleet.view(), ApprovalLogs::new([], []));

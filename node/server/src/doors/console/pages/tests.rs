@@ -313,7 +313,12 @@ fn a_fleet_shows_who_may_enrol_unless_it_is_closed() {
     let mut state = tenant();
     state.fleets.insert(
         "web".into(),
-        Fleet { definition, statement: StatementId::from_bytes([3; 32]), conflicts: Default::default() },
+        Fleet {
+            definition,
+            statement: StatementId::from_bytes([3; 32]),
+            conflicts: Default::default(),
+            issuers: Default::default(),
+        },
     );
     let open = harmless(fleets::fleets(&state, |_| None));
     assert!(open.contains("AWS account 123456789012 with the role") && !open.contains("No machine"), "{open}");
