@@ -5,8 +5,9 @@ use super::life::Life;
 use super::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, NodeState};
 use super::steps::{backups, keys, machines, nodes, people, roots};
 
+/// The first machine checks all keys, also those that others own.
 const POLICY: &str =
-    r#"permit (principal, action == Action::"release", resource) when { context.launched_by == "ci" };"#;
+    r#"@shared permit (principal, action == Action::"release", resource) when { context.launched_by == "ci" };"#;
 
 pub fn found(life: &mut Life) -> Result<(), Fault> {
     found_mesh(life)?;

@@ -51,7 +51,7 @@ fn steal(life: &mut Life) -> Result<(), Fault> {
     Check::Refusal
         .require(!agent.run(words(TEST))?.succeeded(), format!("a snapshot of {} opens its volume", member.instance))?;
     let _ = fs::remove_dir_all(thief.dir.join("agent.receipts"));
-    life.must_agree(&format!("machine waive-proof fleet:{FLEET} --for 1h"))?;
+    life.must_endorse(&format!("machine waive-proof fleet:{FLEET} --for 1h"))?;
     life.soon(|| Ok(agent.json(words(&get))?))?;
     life.must(&life.founder(), &format!("machine waive-proof fleet:{FLEET} --end"))?;
     life.soon(|| {
