@@ -96,7 +96,7 @@ impl Account {
 
     /// Starts the machine with this number at the time `pending`. It keeps its files between starts.
     pub fn start(&self, net: &Testnet, number: u32, pending: WallTime) -> Result<FleetMachine, TestnetError> {
-        self.start_at(net, number, pending, Ipv4Addr::LOCALHOST)
+        self.start_at(net, number, pending, (Ipv4Addr::LOCALHOST, 0).into())
     }
 
     /// Like [`Account::start`], with the metadata service on this address.
@@ -105,7 +105,7 @@ impl Account {
         net: &Testnet,
         number: u32,
         pending: WallTime,
-        host: Ipv4Addr,
+        listen: SocketAddr,
     ) -> Result<FleetMachine, TestnetError> {
         let (cloud, instance, region, zone) = match self {
             Self::Aws(_) => (None, format!("i-{number:017x}"), "eu-west-1", "eu-west-1a"),
@@ -116,8 +116,7 @@ impl Account {
         fs::create_dir_all(&dir).map_err(TestnetError::io("make", &dir))?;
         let [account, region, zone, image, instance_type] =
             [self.id()[1], region, zone, "ami-0123456789abcdef0", "m7g.large"].map(str::to_owned);
-        let (spec, listen) =
-            (InstanceSpec { account, region, zone, instance, image, instance_type, pending }, (host, 0).into());
+        let spec = InstanceSpec { account, region, zone, instance, image, instance_type, pending };
         let served = match cloud {
             Some(cloud) => metadata::serve_cloud(cloud, spec, authority(net)?, CloudFiles::default(), listen),
             None => metadata::serve(spec, &Signer::load(&net.dir.join(SIGNER_FILE))?, listen),

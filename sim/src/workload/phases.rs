@@ -601,7 +601,9 @@ impl Run {
                     replica.is_some_and(|replica| replica.blob(&self.tenants[tenant].document(), hash).is_some())
                 };
                 let alive = state.keys.get(&known.key).is_some_and(|key| {
-                    releasable(key.state) && key.versions.iter().all(|version| there(&version.wrapped.ciphertext))
+                    !key.is_reserved
+                        && releasable(key.state)
+                        && key.versions.iter().all(|version| there(&version.wrapped.ciphertext))
                 });
                 let has_expired = state.expired_since(&known.key, WallTime(EPOCH)).is_some();
                 // Too few voters may be left to end a halt.

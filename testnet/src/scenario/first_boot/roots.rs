@@ -8,8 +8,10 @@ use super::site::{Image, Launch};
 use super::workload::Service;
 use super::{FirstBoot, stock_images};
 use crate::error::{TestnetError, promised};
+use crate::fleet::Account;
 use crate::guest::cloud::{Stock, serve_addresses};
 use crate::guest::cloud_disks::Provider;
+use crate::metadata::wall_now;
 use crate::report::{Observed, Step};
 
 const TERM: Duration = Duration::from_secs(60);
@@ -24,6 +26,9 @@ cryptsetup luksDump --dump-json-metadata /dev/nvme0n1p1 | tr -d ' ' >/run/header
 grep -o -m 1 'key_[0-9a-f]\{8,\}' /run/header
 grep '"digest":' /run/header"#;
 
+/// The number of the instance that runs the snapshot.
+const THIEF: u32 = 1_000;
+
 pub(super) const ROOTS: Step<FirstBoot> = Step {
     name: "roots",
     title: "Two machines encrypt their roots before their services start, get no key of the other, and boot after their terms; a snapshot does not",
@@ -36,11 +41,6 @@ pub(super) const ROOTS: Step<FirstBoot> = Step {
         let mut second = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
         let of_second = encrypt(&mut second, report)?;
         promised!(of_first.iter().zip(&of_second).all(|(one, other)| one != other), "both have {of_first:?}");
-        let mut copy = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
-        copy.machine.disks.copy_system_of(&first.machine.disks)?;
-        copy.boot("")?;
-        report.say(format!("a snapshot on another instance: {}", copy.wait_for("this disk is a copy")?));
-        promised!(!copy.cut_power()?.contains("the service reads"), "the snapshot has booted");
         thread::sleep(TERM);
         for (member, [own, _], [other, _]) in
             [(&mut first, &of_first, &of_second), (&mut second, &of_second, &of_first)]
@@ -54,6 +54,16 @@ pub(super) const ROOTS: Step<FirstBoot> = Step {
             ))?;
             member.shut_down(report)?;
         }
+
+        // The snapshot names the address of the first machine's metadata service, so another instance has to answer there.
+        let mut copy = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
+        copy.machine.disks.copy_system_of(&first.machine.disks)?;
+        let address = first.identity.metadata_address();
+        drop(first);
+        let _other = Account::Gcp.start_at(&mesh.net, THIEF, wall_now(), address)?;
+        copy.boot("")?;
+        report.say(format!("a snapshot on another instance: {}", copy.wait_for("this disk is a copy")?));
+        promised!(!copy.cut_power()?.contains("has its key"), "the snapshot has booted");
         Ok(())
     },
 };

@@ -134,7 +134,7 @@ impl Site {
             Provider::Azure => &Account::Azure,
         };
         self.launched += 1;
-        let new = || account.start_at(&mesh.net, self.launched, wall_now(), SERVICES).map(Arc::new);
+        let new = || account.start_at(&mesh.net, self.launched, wall_now(), (SERVICES, 0).into()).map(Arc::new);
         let identity = launch.instance.map_or_else(new, Ok)?;
         let [trust, add] = account.commands(&mesh.net, fleet)?;
         if self.trusted.insert(trust.clone()) {
