@@ -608,7 +608,8 @@ impl Run {
                 let has_expired = state.expired_since(&known.key, WallTime(EPOCH)).is_some();
                 // Too few voters may be left to end a halt.
                 let is_halted = self.is_halted(node, state, &known.keyring);
-                let is_for_clients = state.is_gateway_of(&known.keyring, &id);
+                let is_for_clients = state.is_gateway_of(&known.keyring, &id)
+                    || state.keys.get(&known.key).is_some_and(|key| key.attributes.is_some());
                 alive && !has_expired && !is_halted && !is_for_clients && !closed && is_genuine
             })
             .map(|known| (known.key, known.leased))
