@@ -68,7 +68,7 @@ impl MachineKey {
         Ok(Self { file: file.to_owned(), metadata, identity: Arc::new(identity), next, prover })
     }
 
-    /// Takes the way to the cloud's evidence from the file next to the `original`, of which this key is a copy.
+    /// Uses the [`ProofFile`] next to the `original`, because this key is a copy of it.
     pub fn copied_from(self, original: &Path) -> Self {
         Self { prover: CloudProver { file: ProofFile::beside(original), ..self.prover }, ..self }
     }

@@ -1,6 +1,6 @@
 //! Proves with each request that this machine is the enrolled member of its fleet ([`keymesh_wire::proof`]).
 //!
-//! A file next to the agent's key says how the machine gets its evidence. It exists once nodes have confirmed that the tenant's rules
+//! A file next to the agent's key names the source of the machine's evidence. It exists once nodes have confirmed that the tenant's rules
 //! know the proof, because earlier nodes cannot read one. It has no secret, and all users can read it, so that a gateway finds it.
 
 use std::collections::BTreeMap;

@@ -192,7 +192,7 @@ impl Metadata {
         Ok(Self { size, sequence, uuid, label: text(&bytes[24..72]), binary: bytes, json })
     }
 
-    /// Replaces both copies by their successors, one after the other. `json` must not be longer than the present one.
+    /// Replaces both copies by their successors, sequentially. `json` must not be longer than the present one.
     pub(super) fn write(&self, path: &Path, json: &Value) -> io::Result<()> {
         let file = File::options().write(true).open(path)?;
         let mut bytes = [self.binary.clone(), serde_json::to_vec(json)?].concat();

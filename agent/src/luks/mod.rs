@@ -429,7 +429,7 @@ impl Cryptsetup {
         (token, slot): (&str, u8),
         how: Activation,
     ) -> Result<(), LuksError> {
-        // A volume that is being encrypted again has two keys, each in a slot of its own.
+        // A volume that is being encrypted again has two keys, each in a separate slot.
         let slot = self.header(volume)?.reencryption.is_none().then_some(slot);
         self.activate(volume, name, credential, (token, slot), how)
     }

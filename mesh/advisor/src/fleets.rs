@@ -22,7 +22,7 @@ pub const PRICE_OF_INHERITANCE: [&str; 3] = [
     "a running owner loses its key if its network fails for this long while a member with a copy asks for it",
 ];
 
-/// The risk of a waiver, for those who decide about one.
+/// The risk of a waiver, as authors and approvers see it.
 pub const PRICE_OF_WAIVERS: &str =
     "until then, a snapshot of the disks gets the keys on any computer that reaches the nodes";
 

@@ -24,7 +24,7 @@ use crate::evidence::{EvidenceExpectation, EvidenceRoots, verify_quote};
 use crate::state::tenant::{Claim, TenantState};
 use crate::view::{BoundAgent, TenantView, View};
 
-/// What a request has shown about the machine that sent it. The default is nothing.
+/// A request's evidence about the machine that sent it. The default has none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Attestation {
     quote: QuoteStatus,

@@ -1,7 +1,7 @@
 //! The proof with which a fleet's member shows that a request comes from the enrolled instance, and not from a snapshot (I9).
 //!
 //! The cloud signs evidence for a key that exists only in the memory of one process, and that key signs each request. A request names
-//! the one-time key of its answer. So the evidence is of no use to a node that has seen it, even together with the agent's key.
+//! the one-time key of its answer. So a node that has seen the evidence cannot use it, even together with the agent's key.
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub fn fresh_kind(provider: &str) -> Option<EvidenceKind> {
     }
 }
 
-/// A member's promise to prove its instance from now on.
+/// A member's promise to prove its instance with all later requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[cbor(index_only)]

@@ -1,4 +1,4 @@
-//! Seals the agent's key to the machine's TPM, so that a copy of its disks is of no use elsewhere.
+//! Seals the agent's key to the machine's TPM, so that a copy of its disks cannot be used elsewhere.
 //!
 //! A plain key may be in snapshots already, so an enrolled machine gets a new one. It keeps both until admins have replaced the old
 //! one, and each initramfs has both before they learn the new one. So the machine can restart at any time.
