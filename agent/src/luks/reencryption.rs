@@ -90,11 +90,14 @@ impl Cryptsetup {
             // Only for a device can the program see that it is not in use.
             None => command.args(volume.is_file().then_some("--force-offline-reencrypt")).arg("--").arg(volume),
         };
-        // After Ctrl-C, the program has to clean up although the agent no longer reads its messages.
+        // An open volume hangs if the program stops within a part. It cleans up only after Ctrl-C and SIGTERM, and has to do that
+        // although the agent no longer reads its messages.
         // SAFETY: `signal` is async-signal-safe, and the closure uses no memory of the parent.
         unsafe {
             command.pre_exec(|| {
-                libc::signal(libc::SIGPIPE, libc::SIG_IGN);
+                for signal in [libc::SIGPIPE, libc::SIGHUP, libc::SIGQUIT, libc::SIGTSTP] {
+                    libc::signal(signal, libc::SIG_IGN);
+                }
                 io::Result::Ok(())
             });
         }

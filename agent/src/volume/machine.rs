@@ -36,6 +36,8 @@ pub struct Mapping {
     pub on: Option<PathBuf>,
     /// True if its disk was detached by force. All access fails then, even after the disk is attached again.
     pub is_detached: bool,
+    /// True while `cryptsetup` encrypts it again, and after that program was killed.
+    pub has_overlay: bool,
     /// The kernel's name, such as `dm-0`.
     pub(super) kernel: String,
 }
@@ -108,7 +110,7 @@ impl Machine {
     /// same id as its original.
     pub fn opened_from(&self, path: &Path, uuid: &str) -> Option<Mapping> {
         let is_on = |mapping: &Mapping| {
-            let mut below = self.slaves(&mapping.kernel);
+            let mut below = self.slaves(&self.lowest(&mapping.kernel));
             below.any(|slave| {
                 let file = self.backing_file(&slave);
                 is_same(&self.node(&slave), path) || file.is_some_and(|file| is_same(&file, path))
@@ -199,15 +201,25 @@ impl Machine {
         let digits = id.strip_prefix("CRYPT-LUKS")?.split('-').nth(1).filter(|digits| digits.len() == 32)?;
         let parts = [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| digits.get(part).unwrap_or_default());
         // The link to a detached disk leads nowhere, or is gone.
-        let on = self.slaves(kernel).find(|slave| self.sysfs(kernel).join("slaves").join(slave).exists());
+        let lowest = self.lowest(kernel);
+        let on = self.slaves(&lowest).find(|slave| self.sysfs(&lowest).join("slaves").join(slave).exists());
         Some(Mapping {
             name: self.attribute(kernel, "dm/name")?,
             uuid: parts.join("-"),
             suspended: self.is_suspended(kernel),
             is_detached: on.is_none(),
+            has_overlay: lowest != kernel,
             on: on.map(|slave| self.backing_file(&slave).unwrap_or_else(|| self.device(&slave))),
             kernel: kernel.to_owned(),
         })
+    }
+
+    /// Returns the device directly above a volume's disk. `cryptsetup reencrypt` puts two devices between them.
+    fn lowest(&self, kernel: &str) -> String {
+        let is_between =
+            |id: String| id.starts_with("CRYPT-SUBDEV-") && (id.ends_with("-overlay") || id.contains("-hotzone-"));
+        let next = self.slaves(kernel).find(|slave| self.attribute(slave, "dm/uuid").is_some_and(is_between));
+        next.map_or_else(|| kernel.to_owned(), |next| self.lowest(&next))
     }
 
     fn slaves(&self, kernel: &str) -> impl Iterator<Item = String> + use<> {

@@ -72,6 +72,17 @@ fn finds_open_volumes_by_name_and_id_with_their_devices() {
 }
 
 #[test]
+fn finds_the_disk_of_a_volume_that_is_being_encrypted_again() {
+    let fake = Model::new();
+    fake.device("vdb", &[], &[]);
+    fake.device("dm-1", &[("dm/uuid", "CRYPT-SUBDEV-data-hotzone-forward")], &["vdb"]);
+    fake.device("dm-2", &[("dm/uuid", "CRYPT-SUBDEV-data-overlay")], &["dm-1"]);
+    fake.mapping("dm-0", "253:0", "data", "0b1e7c52-6a3d-4f0e-9a51-3c2d1e0f4a5b", "dm-2");
+    let mapping = fake.machine().named("data").expect("open");
+    assert_eq!((mapping.has_overlay, mapping.on), (true, Some("/dev/vdb".into())));
+}
+
+#[test]
 fn finds_the_meshs_volumes_without_reading_suspended_devices() {
     let model = Model::new();
     let volume = model.path("dev/vdb");

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A slot has a role only while `keyslots` contains it. `cryptsetup` deletes removed slots from `keyslots`, so a slot
-//! that is added later under the same number never inherits a role. Only the slots that `cryptsetup reencrypt` creates do. Fields of later releases are preserved.
+//! that is added later under the same number never inherits a role. Only the slots that `cryptsetup reencrypt` creates do.
+//! Fields of later releases are preserved.
 
 use std::collections::BTreeSet;
 

@@ -401,6 +401,7 @@ impl Details {
                     Some(_) => "the new agent gets all keys of this machine, and the present one loses them".to_owned(),
                     None => "the first machine with a new ticket for this instance gets its keys".to_owned(),
                 });
+                self.lines.extend(summary::unserved_clients(tenant, &old.agents));
             }
             Body::LendKey(loan) => {
                 self.fact_as("key", loan.key, format!("{} ({})", key_path(tenant, &loan.key), loan.key));

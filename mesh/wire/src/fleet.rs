@@ -39,7 +39,7 @@ pub struct Application {
     /// A random value, so that no cache of the cloud returns old evidence.
     #[n(1)]
     pub nonce: Nonce,
-    /// Present if the member asks that its requests need a proof from now on. Nodes below level 7 cannot read it.
+    /// Present if the member asks that all its later requests need a proof. Nodes below level 7 cannot read it.
     #[n(2)]
     pub promise: Option<Promise>,
 }

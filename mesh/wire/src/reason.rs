@@ -428,7 +428,7 @@ reasons! {
         "the request's proof of its instance is invalid",
         "if the reason in `keymesh audit` names another instance, that one has a copy of the disk, and a waiver would give it \
         the key; if the machine itself cannot boot, have an admin compare the reason with `keymesh issuer list` and \
-        `keymesh evidence list`, and meanwhile run `keymesh machine waive-proof MACHINE`";
+        `keymesh evidence list`, and run `keymesh machine waive-proof MACHINE` until that is repaired";
     NotShared = "not-shared":
         "another machine owns this key, and no permit that applies is marked `@shared`",
         "have admins decide with `keymesh key assign` or `keymesh key lend`, or share it with `keymesh machine add MACHINE \

@@ -5,6 +5,7 @@
 
 mod faults;
 mod member;
+mod reencryption;
 mod roots;
 mod site;
 mod stock_images;
@@ -57,6 +58,7 @@ impl ScenarioSteps for FirstBoot {
         AZURE,
         faults::POWER_CUTS,
         faults::RECOVERY,
+        reencryption::REENCRYPTION,
         successors::APPROVALS,
         successors::INHERITANCE,
         roots::ROOTS,

@@ -17,7 +17,8 @@ use crate::commands::settings::Settings;
 
 /// Refuses a machine that cannot create keys.
 pub(in crate::commands) fn ensure_possible(settings: &Settings) -> Result<(), Failure> {
-    let text = "this machine creates no keys of its own; name one with --key KEY, or join with a file from `keymesh machine add`";
+    let text =
+        "this machine cannot create keys; name one with --key KEY, or join with a file from `keymesh machine add`";
     Joined::read(settings)?.keyring.map(drop).ok_or_else(|| Failure::new(Status::Usage, text))
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
-use keymesh_access::{CheckedKey, NodePoolError, Times};
+use keymesh_access::{CheckedKey, Class, NodePoolError, Times};
 use keymesh_agent::luks::Cryptsetup;
 use keymesh_agent::shell;
 use keymesh_agent::volume::Token;
@@ -103,6 +103,12 @@ fn confirmed(file: &Path, key: KeyId, removes: bool, Outcome { changed, stored }
 /// has it. The volume works without it, so a failure only becomes a warning.
 pub(super) fn keep_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got: &CheckedKey<P>) -> bool {
     if settings.config.without_header_copies {
+        // A leased key has no receipts, so nothing else would show that it opens a volume.
+        if got.class() == Class::Leased
+            && let Err(Failure { text, .. }) = with_copy(settings, file, key, got, Copies::announce)
+        {
+            settings.warn(Some(format!("`keymesh person revoke` may not know of this volume: {text}")));
+        }
         return false;
     }
     let Err(failure) = with_copy(settings, file, key, got, |copies, copy| copies.store(copy, got)) else { return true };
@@ -113,6 +119,20 @@ pub(super) fn keep_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got
         failure.text
     )));
     false
+}
+
+/// Tells the mesh that a volume has no copy, if the configuration wants none. Before and after `volume reencrypt`, this shows
+/// `keymesh person revoke` that the data's key has changed.
+pub(super) fn record_without_copy<P>(
+    settings: &mut Settings,
+    file: &Path,
+    key: KeyId,
+    got: &CheckedKey<P>,
+) -> Result<(), Failure> {
+    if !settings.config.without_header_copies {
+        return Ok(());
+    }
+    with_copy(settings, file, key, got, Copies::remove).map(drop)
 }
 
 /// Removes a volume's copies from before `cryptsetup reencrypt`, because they would count as further volumes and stop the fleet's

@@ -18,7 +18,7 @@ use keymesh_agent::volume::read_token;
 use keymesh_wire::secret::SecretBytes;
 use serde_json::json;
 
-use super::header::{keep_copy, remove_earlier_copies};
+use super::header::{keep_copy, record_without_copy, remove_earlier_copies};
 use super::opener::{Opener, fields};
 use super::{adopt, rotate};
 use crate::commands::failure::{Failure, Status};
@@ -30,6 +30,7 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
     let (mut settings, cryptsetup) = (Settings::read(common)?, Cryptsetup::find()?);
     read_token(&cryptsetup, file)?;
     let header = cryptsetup.header(file)?;
+    open_name(file, &header)?;
     let passphrases = match header.requirements.is_empty() {
         true => Some(passphrases(&cryptsetup, file, &header, key_files)?),
         false => None,
@@ -39,8 +40,11 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
         settings.warn(rotate::rotate(common, file, None)?.warnings);
     }
     let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, file)?;
+    if passphrases.is_some() {
+        record_without_copy(&mut settings, file, token.key, &got)?;
+    }
     let (slots, text) = (KeySlotEditor::begin(&cryptsetup, file)?, Passphrase::of(got.key()));
-    let open = Machine::default().opened_from(file, &header.uuid).map(|mapping| mapping.name);
+    let open = open_name(file, &header)?;
     if let Some(passphrases) = &passphrases {
         let others = passphrases.iter().map(|(slot, passphrase)| (*slot, Credential::from(passphrase))).collect();
         slots.begin_reencryption(&text, others, open.as_deref())?;
@@ -50,9 +54,11 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
     key_use::reinstall(&slots, &got, fields(&settings, token.key, &got)?)?;
     drop(slots);
     let has_copy = keep_copy(&mut settings, file, token.key, &got);
-    remove_earlier_copies(common, &mut settings, file, token.key, &got).map_err(|failure| Failure {
+    let recorded = record_without_copy(&mut settings, file, token.key, &got);
+    recorded.and_then(|()| remove_earlier_copies(common, &mut settings, file, token.key, &got)).map_err(|failure| Failure {
         text: format!(
-            "the data has a new key, but the mesh may still have the old copy of the header; repeat this command: {}",
+            "the data has a new key, but the mesh may not know that, and may have the old copy of the header; repeat this \
+             command: {}",
             failure.text
         ),
         ..failure
@@ -66,6 +72,18 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
     let json =
         json!({ "file": path_json(file), "key": token.key, "key_version": got.version(), "header_copy": has_copy });
     Ok(Report::new(text, json, settings.warnings))
+}
+
+/// Returns the volume's name if it is open. Refuses one in the middle of a part, because a repair would change the data below it.
+fn open_name(file: &Path, header: &Header) -> Result<Option<String>, Failure> {
+    match Machine::default().opened_from(file, &header.uuid) {
+        Some(mapping) if mapping.has_overlay => Err(Failure::other(format!(
+            "`cryptsetup` is still encrypting {}; repeat this command when it has ended. If it was killed, access to the volume \
+             can hang, so reset the machine first; the volume then opens with all its data",
+            path(file)
+        ))),
+        mapping => Ok(mapping.map(|mapping| mapping.name)),
+    }
 }
 
 /// Returns the passphrase of each key slot that does not belong to the mesh. `cryptsetup` would remove the others.

@@ -1,5 +1,6 @@
 //! Proposes that a new agent takes the instance of earlier ones, and so gets its keys.
 
+use keymesh_advisor::proposal::summary::unserved_clients;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, ReplacedAgents};
 use keymesh_wire::ids::PrincipalId;
@@ -13,7 +14,6 @@ use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::session::{level_gate, subject};
-use crate::text::format::list_words;
 
 /// Proposes the replacement of a machine's revoked agents.
 pub fn agents(env: &Env, machine: &str) -> Result<Plan, AdminError> {
@@ -79,16 +79,7 @@ pub fn with_successor(env: &Env, machine: &str, successor: PrincipalId) -> Resul
             "copy the command that `keymesh-agent identity seal` prints",
         );
     }
-    let clients =
-        tenant.clients.values().flat_map(|all| all.values()).filter(|client| client.new.gateways.contains(&old.agent));
-    let clients = Vec::from_iter(clients.map(|client| client.new.name.clone()));
-    let gateway = (!clients.is_empty()).then(|| {
-        format!(
-            "WARNING: this gateway stops serving {} until you restart it, and repeat `keymesh client add` for each, because \
-             registrations name the agent's key.",
-            list_words(&clients)
-        )
-    });
+    let gateway = unserved_clients(tenant, &[old.agent]).map(|text| format!("WARNING: {text}."));
     let risk = format!(
         "{successor} gets all keys of {instance}, and the present agent loses them. Take it only from that machine itself."
     );

@@ -58,7 +58,7 @@ pub fn proof(env: &Env, whom: &str, lasts: Option<Millis>) -> Result<Plan, Admin
     };
     let own_waivers = tenant.waivers.iter().filter_map(|(other, until)| match other {
         Subject::Instance(instance) if lasts.is_none() && clock::best(env) < *until && is_member(instance) => {
-            Some(format!("{} still has a waiver of its own, until {}", waived(other), moment(*until)))
+            Some(format!("{} still has a separate waiver, until {}", waived(other), moment(*until)))
         }
         _ => None,
     });

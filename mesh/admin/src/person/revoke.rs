@@ -6,6 +6,7 @@
 //! takes longer, and a person with rights could learn the new ones.
 
 mod ending;
+mod exposed_volumes;
 mod known_versions;
 mod next_steps;
 pub mod outcome;

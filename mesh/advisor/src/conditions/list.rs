@@ -393,6 +393,9 @@ pub static CONDITIONS: &[Condition] = &[
              TENANT` names the keys",
         )
         .after(10),
+    Condition::new("waived-proofs", Warning, Check::Tenant(tenant::waived_proofs))
+        .says("members need not prove their instances, so their snapshots get keys")
+        .remedy("once their cloud issues evidence again: `keymesh machine waive-proof MACHINE --end --tenant TENANT`"),
     Condition::new("unrecoverable-root", Warning, Check::Tenant(tenant::unrecoverable_roots))
         .says("if too many custodians are lost, so are all keys, because no recovery holders can replace them")
         .remedy(

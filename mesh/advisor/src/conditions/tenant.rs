@@ -17,6 +17,7 @@ use super::Surroundings;
 use super::custody::{roots_in_use, selection};
 use super::lost_roots::is_lost;
 use crate::paths::scope_path;
+use crate::proposal::summary::waived;
 
 const DAY: Millis = Millis::seconds(24 * 3600);
 /// The age at which a backup is too old.
@@ -228,6 +229,11 @@ pub(super) fn ending_roles(tenant: &TenantState, around: &Surroundings) -> Optio
         format!("{} as {} until {until}", grant.name, grant.role)
     };
     some_of(ending.into_iter().map(describe).collect())
+}
+
+pub(super) fn waived_proofs(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    let lasting = tenant.waivers.iter().filter(|(_, until)| around.now < **until);
+    some_of(lasting.map(|(whom, until)| format!("{} until {}", waived(whom), rfc3339::format(*until))).collect())
 }
 
 pub(super) fn replaced_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {

@@ -7,7 +7,7 @@ use keymesh_wire::body::{
     Body, CommitteeSpec, EditOp, EvidenceKind, Forgetting, MaskScope, Named, ProofWaiver, Revocation, Role, Scope,
     Subject, Verdict,
 };
-use keymesh_wire::ids::{KeyId, StatementId};
+use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
@@ -402,6 +402,20 @@ pub fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Opti
         Body::WaiveProof(ProofWaiver { subject: Subject::Fleet(name) | Subject::Instance(name), .. }) => name.clone(),
         Body::SetKeyState(change) => key_path(tenant?, &change.key),
         _ => return None,
+    })
+}
+
+/// Describes what the replacement of these agents means for their clients, if they are gateways.
+pub fn unserved_clients(tenant: &TenantState, agents: &[PrincipalId]) -> Option<String> {
+    let clients = tenant.clients.values().flat_map(|all| all.values());
+    let served = clients.filter(|client| agents.iter().any(|agent| client.new.gateways.contains(agent)));
+    let names = Vec::from_iter(served.map(|client| client.new.name.clone()));
+    (!names.is_empty()).then(|| {
+        format!(
+            "this gateway stops serving {} until you restart it, and repeat `keymesh client add` for each, because registrations \
+             name the agent's key",
+            list_words(&names)
+        )
     })
 }
 

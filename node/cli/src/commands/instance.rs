@@ -74,7 +74,7 @@ Examples:
   keymesh machine waive-proof fleet:web --for 4h
   keymesh machine waive-proof i-0abc0abc0abc0abc0 --end
 
-Meanwhile, a snapshot of their disks gets their keys. A waiver needs endorsements, but no block, so it also works in a partition. One
+During a waiver, a snapshot of their disks gets their keys. It needs endorsements, but no block, so it also works in a partition. One
 admin can end it.")]
     WaiveProof {
         /// The member, as in `revoke`, or all members as fleet:NAME

@@ -147,18 +147,28 @@ fn a_revocation_is_complete_only_after_the_data_has_a_new_key(fixture: &Fixture)
     fixture.admin(0, &format!("role grant kim={} key-maker --scope default", fixture.path("people/kim.key")));
     fixture.run(&fixture.0.net.cli_as("kim"), 0, "key create default/keys/known");
     fixture.machine_with_volume("mail", "--key default/keys/known --permit");
+    fixture.run(&fixture.0.net.cli_as("kim"), 0, "key create default/keys/bare");
+    fixture.admin(0, "machine add bare --out @bare.join --key default/keys/bare --permit");
+    fixture.run(&fixture.agent("bare"), 0, "join @bare.join");
+    let config = fs::read_to_string(fixture.path("bare/agent.toml")).expect("a configuration");
+    fs::write(fixture.path("bare/agent.toml"), format!("header_copies = false\n{config}")).expect("written");
+    let on_bare = |command: &str| fixture.run(&fixture.agent("bare"), 0, &format!("{command} --file @bare/data.img"));
+    on_bare("volume format --size 20M --key default/keys/bare");
     let (agent, file) = (fixture.agent("mail"), "--file @mail/data.img");
     fixture.run(&agent, 0, &format!("volume recovery {file} --save @recovery.txt"));
     let is_complete = || fixture.admin(0, "person revoke kim --yes")["complete"] == true;
     assert!(!is_complete());
     fixture.run(&agent, 0, &format!("volume rotate {file}"));
+    on_bare("volume rotate");
     assert!(!is_complete(), "the old version opens the first copy of the header");
 
     let data = || fs::read(fixture.path("mail/data.img")).expect("a volume").split_off(19 << 20);
     let before = data();
     assert!(fixture.run(&agent, 1, &format!("volume reencrypt {file}")).to_string().contains("--key-file"));
     fixture.run(&agent, 0, &format!("volume reencrypt {file} --key-file @recovery.txt"));
-    assert!(data() != before && is_complete());
+    assert!(data() != before && !is_complete(), "a volume without a copy was only rotated");
+    assert_eq!(on_bare("volume reencrypt")["header_copy"], false);
+    assert!(is_complete());
     fixture.unlock(0, "mail");
     fixture.run(&fixture.program("cryptsetup"), 0, "open --test-passphrase --key-file @recovery.txt @mail/data.img");
     assert!(

@@ -35,6 +35,8 @@ pub struct Request {
     pub version: Option<VersionId>,
     /// The client for which the instance requested the key, if it is a gateway.
     pub client: Option<String>,
+    /// True if the request had the receipt of a volume.
+    pub has_receipt: bool,
     pub delivery: Delivery,
     /// The reason for a refusal.
     pub reason: Option<String>,
@@ -260,6 +262,7 @@ impl Merged {
             key: record.key,
             version: None,
             client: None,
+            has_receipt: false,
             delivery: Delivery::Refused,
             reason: None,
         };
@@ -273,6 +276,7 @@ impl Merged {
             (Outcome::Allowed, false) => known.delivery = Delivery::Released,
             (Outcome::Refused, _) => {}
         }
+        known.has_receipt |= record.receipt.is_some();
         known.reason = known.reason.take().or(record.reason);
         known.instance = known.instance.take().or(record.instance);
         known.version = known.version.or(record.version);

@@ -27,6 +27,7 @@ fn request(day: u64, zone: &str) -> Request {
         launcher: None,
         key: Some(KeyId::from_bytes([1; 32])),
         client: None,
+        has_receipt: false,
         delivery: Delivery::Released,
         reason: None,
     }

@@ -2,16 +2,16 @@
 //! `volume rotate` changes only its key slots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::{Key, KeyVersion, StoredHeader};
+use keymesh_mesh::state::tenant::{Key, KeyVersion};
 use keymesh_wire::body::KeyState;
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
+use super::exposed_volumes::{Period, Volumes};
 use crate::audit::reports::request_log::{Request, RequestFilter, RequestLog};
 use crate::person::known_keys::KnownKey;
 use crate::session::audit_log::placed_doors;
@@ -88,31 +88,27 @@ pub fn read(
             |release: &Request| Some((release.instance.clone()?, version_at(key, release.version, release.time)?));
         let releases = by_key.get(&Some(known.key)).into_iter().flatten();
         let got: Vec<Use<'_>> = releases.clone().filter_map(used).collect();
-        let certain = releases.filter(|release| release.delivery == Delivery::Released).filter_map(used);
-        // `volume rotate` stores a new copy of the header, and `volume reencrypt` replaces it by one with another name.
-        let copies = tenant.header_copies.iter().filter(|((of, _), _)| *of == known.key).filter_map(|(_, copy)| {
+        let certain = releases.clone().filter(|release| release.delivery == Delivery::Released).filter_map(used);
+        let records = tenant.header_copies.iter().filter(|((of, _), _)| *of == known.key).filter_map(|(_, copy)| {
             let present = tenant.enrolments_of(&copy.change.agent).next().map(|(instance, _)| instance.to_owned());
             let instance =
                 present.or_else(|| Some(tenant.former_claim_of(&copy.change.agent)?.facts.instance.clone()))?;
             has_access(&instance).then_some((instance, copy))
         });
-        let (copies, removed): (Vec<_>, Vec<_>) = copies.partition(|(_, copy)| copy.change.ciphertext.is_some());
-        let volumes = copies
-            .iter()
-            .filter_map(|(instance, copy)| Some((instance.clone(), version_at(key, None, copy.change.time)?)));
+        let copies = records.clone().filter(|(_, record)| record.change.ciphertext.is_some());
+        let volumes = copies.filter_map(|(instance, copy)| Some((instance, version_at(key, None, copy.change.time)?)));
+        let mut by_machine: BTreeMap<String, Volumes> = BTreeMap::new();
+        records.for_each(|(instance, record)| by_machine.entry(instance).or_default().records.push((&**record).into()));
+        for instance in releases.filter(|release| release.has_receipt).filter_map(|release| release.instance.clone()) {
+            by_machine.entry(instance).or_default().has_receipts = true;
+        }
+        let released: BTreeSet<_> = got.iter().map(|(machine, version)| (machine, version.wrapped.version)).collect();
         let exposed = |id: VersionId| {
-            let is_exposed = |(instance, copy): &&(String, &Arc<StoredHeader>)| {
-                let first = version_at(key, None, copy.since).or(key.versions.first());
-                // The first copy can be later than its volume, unless it has replaced another one.
-                let may_be_older = removed.iter().all(|(other, _)| other != instance)
-                    && got.iter().any(|(other, version)| other == instance && version.wrapped.version == id);
-                let version = key.versions.iter().find(|version| version.wrapped.version == id);
-                may_be_older
-                    || first.zip(version).is_some_and(|(first, version)| {
-                        first.time <= version.time && version.time <= copy.change.time.max(first.time)
-                    })
+            let Some(period) = period_of(key, id) else { return Vec::new() };
+            let is_exposed = |(machine, volumes): &(&String, &Volumes)| {
+                volumes.are_exposed_by(period, released.contains(&(*machine, id)))
             };
-            Vec::from_iter(BTreeSet::from_iter(copies.iter().filter(is_exposed).map(|(instance, _)| instance.clone())))
+            by_machine.iter().filter(is_exposed).map(|(machine, _)| machine.clone()).collect()
         };
         let agents = tenant.gateways.get(&key.keyring).into_iter().flatten();
         let gateways = agents.flat_map(|agent| tenant.enrolments_of(agent)).map(|(instance, _)| instance.to_owned());
@@ -130,6 +126,14 @@ type Use<'k> = (String, &'k KeyVersion);
 fn version_at(key: &Key, named: Option<VersionId>, time: WallTime) -> Option<&KeyVersion> {
     let fits = |version: &&KeyVersion| named.map_or(version.time <= time, |id| id == version.wrapped.version);
     key.versions.iter().filter(fits).max_by_key(|version| version.time)
+}
+
+/// Returns the time in which a version was the newest one. The first has no start, because the clocks of machines can be late.
+fn period_of(key: &Key, id: VersionId) -> Option<Period> {
+    let time = version_at(key, Some(id), WallTime(0))?.time;
+    let times = key.versions.iter().map(|version| version.time);
+    let from = if times.clone().any(|other| other < time) { time } else { WallTime(0) };
+    Some(Period { from, until: times.filter(|other| time < *other).min() })
 }
 
 /// Adds the machines to each version. They may have `got` some versions, and have left one only if a later one is `certain`.

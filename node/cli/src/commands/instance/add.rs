@@ -34,10 +34,11 @@ Examples:
   keymesh machine add db-1 --replace          # it was reinstalled, and needs its disks back
 
 The command writes a file with a launch ticket, with which the machine creates a key for each of its disks. Treat the file like a
-password until it is used. The first time, it also makes you a launcher and permits owners to get their keys. Other admins may have to agree to
-that. Afterwards, it needs only the roles launcher and key-maker.
+password until it is used. The first time, it also makes you a launcher and permits owners to get their keys. Other admins may have
+to agree to that. Afterwards, it needs only the roles launcher and key-maker.
 
-A key that the machine does not own needs a permit of its own, marked `@shared`, and its owner keeps it. To move a key, see `keymesh key assign`.
+A key that the machine does not own needs a separate permit, marked `@shared`, and its owner keeps it. To move a key, see
+`keymesh key assign`.
 
 With a name, only the ticket proves who the machine is. With its id in a cloud, the cloud has to confirm that, too; see `keymesh
 evidence trust`.")]

@@ -28,6 +28,7 @@ fn a_snapshot_gets_no_key_and_does_not_hold_its_machine_unless_admins_waive_the_
         scene.admin("machine waive-proof fleet:web --for 1h --yes");
         assert_eq!(scene.admin("tenant trust-report")["snapshots"][0]["protection"], "waived");
         ok(&thief, &get);
+        scene.says("status", 0, "their snapshots get keys");
         scene.says(&format!("machine waive-proof {} --end", member.instance), 2, "would still cover");
         scene.admin("machine waive-proof fleet:web --end");
         fails(&thief, &get, "refused");
