@@ -34,6 +34,7 @@ Exit status:
   3  a program is missing; the message names its package
   4  no node could be reached
   5  any other error
+  7  too few nodes acknowledged a header's copy, or its removal
 
 Examples:
   keymesh-agent join db-1.join --disk /dev/disk/by-id/virtio-data --mount /srv/data

@@ -39,6 +39,7 @@ pub const GUESSES: Guesses = Guesses {
         "restore",
         "rotate",
         "reencrypt",
+        "switch",
         "unload",
     ],
 };
@@ -70,6 +71,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("key get", &["db-1 --out-fd 1 | program-that-reads-a-key", "payments/disks/db-1 --to-keyring db"]),
     ("key load", &["db-1 db --user postgres --limit 1h"]),
+    ("key switch", &["db-1    # after `keymesh key rotate`"]),
     ("key unload", &["db --user postgres"]),
     ("volume format", &["--file /dev/disk/by-id/virtio-data", "--file data.img --size 1G --key db-1"]),
     ("volume adopt", &["--file /dev/disk/by-id/virtio-data --key db-1"]),

@@ -301,7 +301,7 @@ fn set_up(net: &mut Testnet, mesh: MeshId, genesis: &[u8]) -> Result<Vec<NodeCar
         let zone = zone.map_err(|_| BenchError::Unexpected("the topology contains an invalid zone"))?;
         let listen = Addresses { mesh: node.addresses.mesh, door: node.addresses.door };
         let mut config = Config::new(&node.dir, mesh, node.place.name.to_owned(), zone, listen);
-        config.new_tenants = Some(TenantCreators::Anyone);
+        config.new_tenants = TenantCreators::Anyone;
         let identity = Identity::generate(&mut randomness());
         keyfile::create(&config.key_file, KeyKind::Node, &identity)?;
         config.write_new(&node.dir.join("node.toml"))?;

@@ -160,7 +160,7 @@ fn write_folder(folder: &Path, many: usize) -> Result<Written, BenchError> {
     let listen = Addresses { mesh: mesh_address, door };
     let zone = "aws/eu-west-1a".parse().map_err(|_| BenchError::Unexpected("this is a zone"))?;
     let mut config = Config::new(folder, id, "n1".to_owned(), zone, listen);
-    config.new_tenants = Some(TenantCreators::Anyone);
+    config.new_tenants = TenantCreators::Anyone;
     config.write_new(&folder.join("node.toml"))?;
     keyfile::create(&config.key_file, KeyKind::Node, &nodes[0])?;
     let data = DataDir::take(&config.data_dir)?;

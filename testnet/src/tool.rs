@@ -195,12 +195,17 @@ impl Answer {
         value["error"].clone()
     }
 
+    /// Returns true if it succeeded, or has sent a change that too few nodes have, as in an outage that a test has caused.
+    pub fn was_sent(&self) -> bool {
+        self.succeeded() || self.status == Some(7) && !self.command.split(' ').any(|word| word == "apply")
+    }
+
     /// Returns the JSON that it printed.
     ///
     /// # Errors
-    /// [`TestnetError::Command`] if it failed.
+    /// [`TestnetError::Command`] unless it [was sent](Self::was_sent).
     pub fn done(self) -> Result<Json, TestnetError> {
-        if self.succeeded() { Ok(self.printed()) } else { Err(self.failed()) }
+        if self.was_sent() { Ok(self.printed()) } else { Err(self.failed()) }
     }
 
     /// Returns the failure as an error.

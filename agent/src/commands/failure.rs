@@ -31,6 +31,8 @@ pub enum Status {
     Unreachable = 4,
     /// Any other error.
     Other = 5,
+    /// A change was sent, but too few nodes acknowledged it.
+    Unconfirmed = 7,
 }
 
 impl From<Status> for ExitCode {

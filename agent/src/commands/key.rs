@@ -1,5 +1,7 @@
 //! `keymesh-agent key`: gets one key and passes it to another program or a service.
 
+mod kept_version;
+
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -11,11 +13,13 @@ use keymesh_agent::{access, handover, key_use, keyring};
 use keymesh_client::data_key::DataKey;
 use keymesh_client::system;
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::right::MIN_GRACE;
 use keymesh_wire::time::Millis;
 use serde_json::{Value, json};
 
+use self::kept_version::KeptVersion;
 use super::failure::{Failure, Status};
 use super::fleet::as_member;
 use super::options::{Common, WantedKey};
@@ -26,28 +30,45 @@ use super::volume::opener::history;
 /// The commands of `keymesh-agent key`.
 #[derive(Debug, Subcommand)]
 pub enum Key {
-    /// Get one key
+    /// Get one key, in the version that this machine got first
     Get {
         #[command(flatten)]
-        wanted: WantedKey,
+        wanted: ServiceKey,
         #[command(flatten)]
         to: KeyDestination,
     },
     /// Load a key into the kernel's keyring for a service, for as long as this machine may use it
     Load {
         #[command(flatten)]
-        wanted: WantedKey,
+        wanted: ServiceKey,
         #[command(flatten)]
         place: LoadedKey,
         /// Keep the key for this long if the mesh cannot be reached
         #[arg(long, default_value = "10min", value_name = "TIME", value_parser = limit)]
         limit: Millis,
     },
+    /// Let `get` and `load` return the newest version of a key, or the named one
+    ///
+    /// Data that a service has encrypted still needs the previous version.
+    Switch {
+        #[command(flatten)]
+        wanted: WantedKey,
+    },
     /// Remove a loaded key
     Unload {
         #[command(flatten)]
         place: LoadedKey,
     },
+}
+
+/// Selects the key of a service.
+#[derive(Debug, Args)]
+pub struct ServiceKey {
+    #[command(flatten)]
+    wanted: WantedKey,
+    /// Get the newest version, and leave the one that this machine keeps unchanged
+    #[arg(long, conflicts_with = "key_version")]
+    newest: bool,
 }
 
 /// A key in the kernel's keyring.
@@ -80,12 +101,13 @@ pub fn run(common: &Common, command: Key) -> CommandResult {
     match command {
         Key::Get { wanted, to } => hand_over(common, &wanted, &to),
         Key::Load { wanted, place, limit } => load(common, &wanted, &place, limit),
+        Key::Switch { wanted } => switch(common, &wanted),
         Key::Unload { place } => unload(&place),
     }
 }
 
 /// Gets a key and passes it to its destination.
-fn hand_over(common: &Common, wanted: &WantedKey, to: &KeyDestination) -> CommandResult {
+fn hand_over(common: &Common, service: &ServiceKey, to: &KeyDestination) -> CommandResult {
     if to.out_fd == Some(1) && common.json {
         return Err(Failure::new(
             Status::Usage,
@@ -95,8 +117,8 @@ fn hand_over(common: &Common, wanted: &WantedKey, to: &KeyDestination) -> Comman
     // Check this before anything is opened, because a new file could get this descriptor's number.
     to.out_fd.map(handover::check_descriptor).transpose()?;
     let mut settings = Settings::read(common)?;
-    let key = settings.config.key(&wanted.key)?;
-    let got = read(&mut settings, key, wanted)?;
+    let key = settings.config.key(&service.wanted.key)?;
+    let got = read_kept(&mut settings, key, service)?;
     let mut json = release_json(key, &got);
     let text = if let Some(fd) = to.out_fd {
         key_use::to_descriptor(&got, fd)?;
@@ -116,7 +138,7 @@ fn hand_over(common: &Common, wanted: &WantedKey, to: &KeyDestination) -> Comman
 }
 
 /// Gets a key and puts it into a user's keyring, where the agent's service renews it.
-fn load(common: &Common, wanted: &WantedKey, place: &LoadedKey, limit: Millis) -> CommandResult {
+fn load(common: &Common, service: &ServiceKey, place: &LoadedKey, limit: Millis) -> CommandResult {
     if !keyring::is_permitted() {
         let text = "only root may load keys for services; in a unit, use `ExecStartPre=+`";
         return Err(Failure::new(Status::Refused, text));
@@ -131,8 +153,8 @@ fn load(common: &Common, wanted: &WantedKey, place: &LoadedKey, limit: Millis) -
         ));
     }
     let mut settings = Settings::read(common)?;
-    let (mesh, tenant, key) = (settings.mesh()?, settings.tenant()?, settings.config.key(&wanted.key)?);
-    let got = read(&mut settings, key, wanted)?;
+    let (mesh, tenant, key) = (settings.mesh()?, settings.tenant()?, settings.config.key(&service.wanted.key)?);
+    let got = read_kept(&mut settings, key, service)?;
     let LoadedKey { name, user } = place;
     let serial = key_use::load(&got, name, *user, limit).map_err(|error| {
         let text = format!("the kernel did not add `{name}` to the keyring of user {user}: {error}");
@@ -159,6 +181,24 @@ fn load(common: &Common, wanted: &WantedKey, place: &LoadedKey, limit: Millis) -
     json["keyring"] = json!({ "description": name, "serial": serial, "user": user, "limit_ms": limit });
     settings.warn(got.warnings().to_vec());
     Ok(Report::new(format!("key {serial} `{name}` in the keyring of user {user}"), json, settings.warnings))
+}
+
+/// Changes the version that services get, once the mesh has released it to this machine.
+fn switch(common: &Common, wanted: &WantedKey) -> CommandResult {
+    let mut settings = Settings::read(common)?;
+    let key = settings.config.key(&wanted.key)?;
+    let (kept, got) = (KeptVersion::of(&settings.identity_path(), key), read(&mut settings, key, wanted)?);
+    let (previous, version) = (kept.read().ok().flatten(), got.version());
+    kept.write(version)?;
+    let text = match previous.filter(|previous| *previous != version) {
+        Some(previous) => format!(
+            "services get {version} from their next start\nTheir existing data needs the previous version: keymesh-agent key get \
+             {key} --key-version {previous}"
+        ),
+        None => format!("services get {version}"),
+    };
+    settings.warn(got.warnings().to_vec());
+    Ok(Report::new(text, json!({ "key": key, "key_version": version, "previous": previous }), settings.warnings))
 }
 
 /// Returns true if the agent's service runs: it writes its status every 30 seconds.
@@ -225,6 +265,27 @@ pub(super) fn get_opening(
         // A volume confirms its own key, so damaged pins must not keep it closed.
         let known = settings.known(request.tenant).unwrap_or_default();
         Ok(agent.key(&request, wanted.class, Opening(&opens), &known)?)
+    })
+}
+
+/// Gets the version that a service has used before, unless the user selects another one. A first version is recorded before its use.
+fn read_kept(settings: &mut Settings, key: KeyId, service: &ServiceKey) -> Result<CheckedKey<Reading>, Failure> {
+    let ServiceKey { wanted, newest } = service;
+    if *newest || wanted.key_version.is_some() {
+        return read(settings, key, wanted);
+    }
+    let kept = KeptVersion::of(&settings.identity_path(), key);
+    let Some(version) = kept.read()? else {
+        let got = read(settings, key, wanted)?;
+        return kept.write(got.version()).map(|()| got);
+    };
+    read(settings, key, &WantedKey { key_version: Some(version), ..wanted.clone() }).map_err(|mut failure| {
+        if failure.status == Status::Refused && failure.reason.is_none_or(|reason| reason == Reason::NoVersion) {
+            failure.text += &format!(
+                "\nThis machine keeps the version {version}; if that has ended, see `keymesh-agent key switch`"
+            );
+        }
+        failure
     })
 }
 

@@ -61,7 +61,7 @@ pub struct WantedKey {
     /// Get this key, given by id, or by its path, name or short id if it is in the configuration
     #[arg(value_name = "KEY")]
     pub key: KeyName,
-    /// Get this version [default: the newest]
+    /// Get this version
     #[arg(long, value_name = "VERSION_ID")]
     pub key_version: Option<VersionId>,
     /// Request the key as `leased` or `quorum` [default: detect]

@@ -74,6 +74,16 @@ impl Cryptsetup {
         })
     }
 
+    /// Returns true if a volume's header confirms this key for its data.
+    pub(crate) fn has_volume_key(&self, volume: &Path, volume_key: &SecretBytes) -> bool {
+        let Ok(pipe) = pipes::filled(&[volume_key.expose_secret()]) else { return false };
+        let mut command = self.command("open");
+        let name = pipes::hand_down(&mut command, &pipe);
+        command.args(["--test-passphrase".to_owned(), format!("--key-size={}", volume_key.len() * 8)]);
+        command.arg(format!("--master-key-file={name}")).arg("--").arg(volume);
+        self.run("open --test-passphrase", volume, &mut command, None).is_ok()
+    }
+
     /// Writes a header with this layout and `volume_key` to `blank`. `by` opens its key slot 0.
     ///
     /// # Errors

@@ -55,7 +55,8 @@ impl Cryptsetup {
         self.run("reencrypt", volume, &mut command, Some(&Credential(lines.collect()))).map(drop)
     }
 
-    /// Encrypts the rest of a volume with its new key. This can be interrupted at any time and called again.
+    /// Encrypts the rest of a volume with its new key. This can be interrupted at any time and called again. Afterwards, the process
+    /// ignores requests to end.
     ///
     /// # Errors
     /// [`LuksError`].
@@ -78,7 +79,10 @@ impl Cryptsetup {
                 .map_err(|source| LuksError::Run { doing: "reencrypt", source });
         }
         let mut command = self.reencryption(volume, open, &["--resume-only", "--key-file=-"]);
-        self.run("reencrypt", volume, &mut command, Some(by)).map(drop)
+        outlast_signals();
+        let ran = self.run("reencrypt", volume, &mut command, Some(by));
+        // The program also fails if a signal arrives during the last part, which it completes.
+        if self.header(volume)?.reencryption.is_none() { Ok(()) } else { ran.map(drop) }
     }
 
     #[allow(unsafe_code)] // The standard library has no call for this.
@@ -102,6 +106,15 @@ impl Cryptsetup {
             });
         }
         command
+    }
+}
+
+/// Leaves the signals of a terminal to `cryptsetup`. If that completes its work, the volume still needs a key slot and a new copy.
+#[allow(unsafe_code)] // The standard library has no call for this.
+fn outlast_signals() {
+    for signal in [libc::SIGINT, libc::SIGTERM, libc::SIGHUP] {
+        // SAFETY: ignoring a signal installs no handler.
+        unsafe { libc::signal(signal, libc::SIG_IGN) };
     }
 }
 

@@ -120,7 +120,7 @@ pub mod status {
     pub const OTHER: u8 = 5;
     /// Another attempt with the same PIN could lock a token. The service of the package is then not restarted.
     pub const PIN: u8 = 6;
-    /// A tenant is not yet what its file says.
+    /// Too few nodes have a change, or a tenant is not yet what its file says.
     pub const PENDING: u8 = 7;
 }
 

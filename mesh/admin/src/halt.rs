@@ -92,7 +92,8 @@ pub fn scope(env: &Env, path: &str, reason: String) -> Result<Plan, AdminError> 
         if report.halt.effective {
             report.leases_end_at_latest = Some(clock::best(env).plus(longest_lease(&*tenant)));
         }
-        Ok(report.outcome(sent).notes(nodes.unconfirmed_term(&names)))
+        let is_pending = tenant.live_root().is_some() && !report.halt.effective;
+        Ok(report.outcome(sent).notes(nodes.unconfirmed_term(&names)).pending_if(is_pending))
     }))
 }
 

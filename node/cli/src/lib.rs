@@ -54,7 +54,7 @@ Exit status:
   4  no node could be reached
   5  any other error, such as a missing file
   6  a token rejected the PIN and could lock; do not repeat this automatically
-  7  `apply` only: the tenant is not yet what its file says
+  7  sent, but too few nodes have it; or the tenant is not yet what the file of `apply` says
 
 From nothing to an encrypted disk:
   keymesh init ann

@@ -76,8 +76,8 @@ pub struct Config {
     pub also: Option<AdvertisedHost>,
     /// Addresses or host names of other nodes' mesh listeners or doors, used if no better address is known.
     pub hints: Vec<String>,
-    /// The clients that may create tenants on this node. `None` in files of earlier versions.
-    pub new_tenants: Option<TenantCreators>,
+    /// The clients that may create tenants on this node.
+    pub new_tenants: TenantCreators,
     /// Bounds on the resources that clients and peers can occupy.
     pub limits: Limits,
     /// The node stops releasing keys if its wall clock differs from its peers' clocks by more than this.
@@ -365,7 +365,7 @@ impl Config {
             advertised_names,
             also: file.advertise.also.map(|host| host.into_inner().0),
             hints: file.hints.0.into_iter().map(|hint| hint.0).collect(),
-            new_tenants: file.new_tenants,
+            new_tenants: file.new_tenants.unwrap_or(TenantCreators::Operators),
             limits: Limits::read(&file.limits),
             clock_max_difference: file.clock.max_difference_ms.map_or(Millis(DEFAULT_CLOCK_MS), |time| time.0),
             refresh_after: refresh_after(&source, file.custody.refresh_after_ms.as_ref())?,
@@ -398,7 +398,7 @@ impl Config {
             advertised_names: AdvertisedNames::default(),
             also: None,
             hints: Vec::new(),
-            new_tenants: Some(TenantCreators::Operators),
+            new_tenants: TenantCreators::Operators,
             limits: Limits::default(),
             clock_max_difference: Millis(DEFAULT_CLOCK_MS),
             refresh_after: Some(DEFAULT_REFRESH),
@@ -444,17 +444,10 @@ impl Config {
 
     /// Returns warnings for the operator.
     pub fn warnings(&self) -> Vec<String> {
-        let open = "every client that reaches this node can create tenants on it; add `new_tenants = \"operators\"` \
-                    above the first section of node.toml to allow only the mesh's admins, or \"anyone\" to keep it \
-                    open";
         let alone = "no other node can connect to this one, and it knows no address of another; add `hints = \
                      [\"IP:PORT\"]` with the door of a node above the first section of node.toml";
         let is_alone = !self.reachable && self.hints.is_empty();
-        [(self.new_tenants.is_none(), open), (is_alone, alone)]
-            .into_iter()
-            .filter(|(applies, _)| *applies)
-            .map(|(_, warning)| warning.to_owned())
-            .collect()
+        Vec::from_iter(is_alone.then(|| alone.to_owned()))
     }
 
     fn commented(&self, folder: &Path) -> String {
@@ -486,12 +479,10 @@ impl Config {
              node that answers is enough. A new node that others cannot reach needs a door.",
             hints,
         );
-        if let Some(creators) = self.new_tenants {
-            field(
-                "Who can create tenants on this node: \"operators\" (the mesh's admins) or \"anyone\".",
-                format!("new_tenants = {}", spelt(creators)),
-            );
-        }
+        field(
+            "Who can create tenants on this node: \"operators\" (the mesh's admins) or \"anyone\".",
+            format!("new_tenants = {}", spelt(self.new_tenants)),
+        );
         field(
             "Addresses to bind: mesh for other nodes (libp2p), door for agents and operators (HTTPS).",
             format!("[listen]\nmesh = \"{}\"\ndoor = \"{}\"", self.listen.mesh, self.listen.door),

@@ -136,9 +136,9 @@ impl Life {
 
     /// Gets a version of a key as a machine, or else the newest.
     pub fn get(&self, machine: &str, key: &str, version: Option<&str>) -> Result<Version, Fault> {
-        let version = version.map(|id| format!("--key-version={id}"));
-        let line = ["key", "get", &self.model.keys[key].id, "--reveal", "--json"];
-        let got = self.agent(machine).json(line.into_iter().chain(version.as_deref()))?;
+        let version = version.map_or_else(|| "--newest".to_owned(), |id| format!("--key-version={id}"));
+        let line = ["key", "get", &self.model.keys[key].id, "--reveal", "--json", &version];
+        let got = self.agent(machine).json(line)?;
         Ok(Version { id: got.text("/key_version")?, root: got.text("/root_public").ok(), hex: got.text("/revealed")? })
     }
 

@@ -207,9 +207,13 @@ fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_n
             "keymesh backup merge night.backup --holder safe.holder-key --out all.backup".to_owned(),
             "echo 'forbid (principal, action, resource);' > none.cedar".to_owned(),
             "command keymesh --timeout=2s policy set / --file none.cedar --yes || true".to_owned(),
+            "next=$(keymesh-agent --identity next.key identity new --without-tpm)".to_owned(),
+            "command keymesh --timeout=2s agent replace db-1 --with $next --yes || true".to_owned(),
             restored_nodes("all.backup"),
             format!("{activate}; keymesh backup resubmit; keymesh key show late"),
             case("Recover a root").join("\n"),
+            // Snapshots have the replaced key.
+            "if keymesh why db-1; then exit 1; fi; keymesh agent replace db-1 --with $next --yes; keymesh why db-1".to_owned(),
             "keymesh restore r?/invite.json --yes | grep 'everything else that'".to_owned(),
         ]
         .join("\n"),

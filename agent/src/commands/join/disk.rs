@@ -21,7 +21,7 @@ use keymesh_wire::request::Receipt;
 use super::configuration;
 use super::file::{DiskKey, JoinFile, Source};
 use super::target::{Attached, History, Purpose, Target};
-use crate::commands::failure::Failure;
+use crate::commands::failure::{Failure, Status};
 use crate::commands::fleet::succession;
 use crate::commands::joined::{Fleet, Joined, OwnKeyring, Record as _};
 use crate::commands::key::get;
@@ -179,6 +179,11 @@ impl NewDisk<'_> {
 
     fn place(&self, settings: &Settings) -> Result<NewVolume, Failure> {
         let (Self { file, target, disk, .. }, cryptsetup) = (self, Cryptsetup::find()?);
+        if target.is_loan {
+            let text =
+                format!("{} has no volume to borrow, and --loan never formats; attach the copy of a disk", target.name);
+            return Err(Failure::new(Status::Refused, text));
+        }
         let history = History::of(settings, target)?;
         let is_reinstalled = file.is_reinstalled(settings);
         let mut terms = target.terms(disk, &history, is_reinstalled);

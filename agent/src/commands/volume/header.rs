@@ -20,7 +20,7 @@ use keymesh_wire::ids::KeyId;
 use serde_json::{Value, json};
 
 use super::opener::Opener;
-use crate::commands::failure::Failure;
+use crate::commands::failure::{Failure, Status};
 use crate::commands::fleet::succession;
 use crate::commands::joined::Fleet;
 use crate::commands::key::get_opening;
@@ -62,9 +62,9 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
     let copy = HeaderCopy::read(&cryptsetup, &file, got.key())?;
     let store = copies(&mut settings, token.key, Times::default().total)?;
     let outcome = if removes { store.remove(&copy) } else { store.store(&copy, &got) };
+    let is_confirmed = outcome.is_ok();
     let (text, mut json) = match outcome {
         Ok(outcome) => confirmed(&file, token.key, removes, &outcome),
-        // The status stays 0, because scripts for earlier releases rely on it.
         Err(error @ NodePoolError::Unacknowledged { .. }) => {
             (error.to_string(), json!({ "header_copy": null, "changed": null, "unconfirmed": error.to_string() }))
         }
@@ -82,7 +82,8 @@ pub(super) fn run(common: &Common, command: Header) -> CommandResult {
     }
     settings.warn(got.warnings().to_vec());
     (json["file"], json["key"]) = (path_json(&file), json!(token.key));
-    Ok(Report::new(text, json, settings.warnings))
+    let report = Report::new(text, json, settings.warnings);
+    Ok(if is_confirmed { report } else { report.failed(Status::Unconfirmed) })
 }
 
 /// Describes a copy or a removal that enough nodes have stored, as text and as JSON.
@@ -103,8 +104,8 @@ fn confirmed(file: &Path, key: KeyId, removes: bool, Outcome { changed, stored }
 /// has it. The volume works without it, so a failure only becomes a warning.
 pub(super) fn keep_copy<P>(settings: &mut Settings, file: &Path, key: KeyId, got: &CheckedKey<P>) -> bool {
     if settings.config.without_header_copies {
-        // A leased key has no receipts, so nothing else would show that it opens a volume.
-        if got.class() == Class::Leased
+        // Without receipts, which no leased key has, nothing else would show that the key opens a volume.
+        if (got.class() == Class::Leased || settings.config.without_receipts)
             && let Err(Failure { text, .. }) = with_copy(settings, file, key, got, Copies::announce)
         {
             settings.warn(Some(format!("`keymesh person revoke` may not know of this volume: {text}")));
@@ -223,7 +224,7 @@ pub(super) fn way_back(file: &Path, key: KeyId) -> String {
     format!(
         "After a restore from such a backup, use the volume's recovery passphrase. Without one, save the header with `cryptsetup \
          luksHeaderBackup`, and replace it by the copy in that backup: `keymesh-agent volume header restore --file {} --key {key} \
-         --overwrite`",
+         --overwrite`. That is impossible after `volume reencrypt`",
         shell::path(file)
     )
 }

@@ -18,7 +18,7 @@ use keymesh_agent::volume::read_token;
 use keymesh_wire::secret::SecretBytes;
 use serde_json::json;
 
-use super::header::{keep_copy, record_without_copy, remove_earlier_copies};
+use super::header::{keep_copy, older_backups_warning, record_without_copy, remove_earlier_copies};
 use super::opener::{Opener, fields};
 use super::{adopt, rotate};
 use crate::commands::failure::{Failure, Status};
@@ -28,7 +28,7 @@ use crate::commands::settings::Settings;
 
 pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> CommandResult {
     let (mut settings, cryptsetup) = (Settings::read(common)?, Cryptsetup::find()?);
-    read_token(&cryptsetup, file)?;
+    let (_, earlier) = read_token(&cryptsetup, file)?;
     let header = cryptsetup.header(file)?;
     open_name(file, &header)?;
     let passphrases = match header.requirements.is_empty() {
@@ -37,7 +37,9 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
     };
     // A person who knows the present version could read the new key from the header.
     if passphrases.is_some() {
-        settings.warn(rotate::rotate(common, file, None)?.warnings);
+        let (warnings, outdated) =
+            (rotate::rotate(common, file, None)?.warnings, older_backups_warning(file, &earlier));
+        settings.warn(warnings.into_iter().filter(|warning| *warning != outdated));
     }
     let Opener { token, got, .. } = Opener::get(&mut settings, &cryptsetup, file)?;
     if passphrases.is_some() {
@@ -64,6 +66,11 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
         ..failure
     })?;
     settings.warn(got.warnings().to_vec());
+    settings.warn(Some(format!(
+        "earlier backups of the mesh no longer open {}, and neither do their copies of its header; unless the nodes back up \
+         continuously, ask an admin to run `keymesh backup create` now",
+        path(file)
+    )));
     let text = format!(
         "the data of {} has a new key, and all passphrases still open it\nEarlier snapshots keep the old key, and earlier backups \
          of the header no longer fit",

@@ -87,6 +87,12 @@ impl HeaderCopy {
         Ok(Self { facts: Facts { layout, path, size }, volume_key })
     }
 
+    /// Returns true if the volume has key slots for another key of its data, so that it was encrypted again after this copy.
+    pub fn is_older_than(&self, cryptsetup: &Cryptsetup, volume: &Path) -> bool {
+        cryptsetup.header(volume).is_ok_and(|header| header.uuid == self.facts.layout.uuid && !header.slots.is_empty())
+            && !cryptsetup.has_volume_key(volume, &self.volume_key)
+    }
+
     /// Returns the identity that names the copy under `key`, and signs its changes.
     pub fn identity(&self, key: &KeyId) -> Identity {
         volume_identity(key, self.volume_key.expose_secret())

@@ -12,7 +12,7 @@ use crate::fake::{self, FakeNode, Reply, identity};
 use crate::support::{Agent, key, status, stderr};
 
 #[test]
-fn one_acknowledgement_is_reported_as_unconfirmed_with_the_usual_status() {
+fn one_acknowledgement_is_reported_as_unconfirmed() {
     ensure_cryptsetup();
     let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a"), (&identity(2), "gcp/a")]);
     let start = |number, acknowledges: Arc<AtomicBool>| {
@@ -37,10 +37,10 @@ fn one_acknowledgement_is_reported_as_unconfirmed_with_the_usual_status() {
     assert!(made["warnings"].to_string().contains("unconfirmed"), "{made}");
 
     let (code, stored) = agent.json(&["volume", "header", "store", "--file", &file]);
-    assert_eq!((code, &stored["header_copy"]), (0, &json!(null)), "{stored}");
+    assert_eq!((code, &stored["header_copy"]), (7, &json!(null)), "{stored}");
     assert!(stored["unconfirmed"].is_string(), "{stored}");
     let removed = agent.run(&["volume", "header", "remove", "--file", &file]);
-    assert_eq!(status(&removed), 0, "{}", stderr(&removed));
+    assert_eq!(status(&removed), 7, "{}", stderr(&removed));
     assert!(removed.stdout.starts_with(b"unconfirmed"), "{removed:?}");
 
     second_acknowledges.store(true, Ordering::Relaxed);

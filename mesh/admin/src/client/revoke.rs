@@ -1,9 +1,12 @@
 //! Ends the access of a client, or of one machine that uses it, as soon as custodians know it.
 
+use std::collections::BTreeSet;
+
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{Body, ClientProtocol, ClientRevocation, NewClient};
 use keymesh_wire::ids::{KeyringId, NodeId};
 use keymesh_wire::limits::CLIENT_MACHINE_BYTES;
+use keymesh_wire::spelling::nearest;
 use serde::Serialize;
 use serde_json::json;
 
@@ -18,7 +21,7 @@ use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::right::Right;
-use crate::text::format::{list_words, printable};
+use crate::text::format::{abridged, list_words, printable};
 use crate::text::names::keyring_path;
 use crate::text::time::moment;
 
@@ -52,6 +55,7 @@ fn revoked(
         .facts(json!({"client": client, "keyring": keyring, "keyring_path": path}))
         .facts(machine.map(|machine| json!({ "machine": machine })))
         .facts(custodians)
+        .pending_if(!effective)
 }
 
 /// Revokes a client, or one of the machines that use a client of Tang.
@@ -94,8 +98,32 @@ fn plan_in(env: &Env, part: PartialTenant, client: &NewClient, machine: Option<S
             refused_by: names.sorted(&refused_by),
             not_yet_refused_by: names.sorted(&missing),
         };
-        revoked(sent.report(), &name, (keyring, &path), machine.as_deref(), &custodians)
+        let outcome = revoked(sent.report(), &name, (keyring, &path), machine.as_deref(), &custodians);
+        let Some(machine) = &machine else { return outcome };
+        match uses::machines(env, &sent.held, keyring, &name) {
+            Ok(known) if known.contains(machine) => outcome,
+            Ok(known) => outcome.notes([unknown_machine(machine, &known)]).bad_if(true),
+            Err(error) => {
+                outcome.notes([printable(&format!("WARNING: cannot check that a machine has this name: {error}"))])
+            }
+        }
     }))
+}
+
+/// Describes a revoked name that no machine has used, with the `known` ones that the user may have meant.
+fn unknown_machine(machine: &str, known: &BTreeSet<String>) -> String {
+    let host = |name: &str| name.split('.').next().unwrap_or_default().to_lowercase();
+    let mut similar = Vec::from_iter(known.iter().filter(|name| host(name) == host(machine)).cloned());
+    if similar.is_empty() {
+        similar.extend(nearest(machine, known.iter().map(String::as_str)).map(str::to_owned));
+    }
+    let advice = match similar.is_empty() {
+        true => "`clevis luks list -d DEVICE` shows the name in a machine's URL".to_owned(),
+        false => format!("repeat this with the name that you meant: {}", abridged(&similar)),
+    };
+    printable(&format!(
+        "WARNING: the nodes' logs have no machine {machine}, so yours may still get its key, although this name stays revoked; {advice}"
+    ))
 }
 
 fn check_machine(protocol: ClientProtocol, machine: &str) -> Result<(), AdminError> {
@@ -182,6 +210,16 @@ mod tests {
         };
         assert_matches("client-revoke", &revoked(None, true));
         assert_matches("client-revoke-machine", &revoked(Some("web-1"), false));
+    }
+
+    #[test]
+    fn an_unknown_machine_gets_the_similar_names() {
+        let known = ["web-1.shop.example", "WEB-2", "web-3", "database"].map(str::to_owned).into();
+        for (typed, end) in
+            [("web-1", ": web-1.shop.example"), ("web-2", ": WEB-2"), ("databse", ": database"), ("mail", "URL")]
+        {
+            assert!(unknown_machine(typed, &known).ends_with(end), "{typed}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A client's latest requests, from the audit logs of all nodes.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::api::AuditQuery;
@@ -32,12 +32,7 @@ pub fn latest(
     client: &str,
 ) -> Result<Vec<ClientUse>, AdminError> {
     let doors = placed_doors(env, part.tenant(), part.doors());
-    let mut asked = AuditQuery {
-        tenant: Some(part.tenant().id()),
-        keyring: Some(keyring),
-        client: Some(client.to_owned()),
-        ..AuditQuery::default()
-    };
+    let mut asked = query(part.tenant(), keyring, client);
     for period in PERIODS {
         asked.since = Some(WallTime(clock::best(env).0.saturating_sub(period.0)));
         let records: Vec<AuditRecord> = gather(env, &doors, &asked)?.into_records().collect();
@@ -48,6 +43,27 @@ pub fn latest(
         }
     }
     Ok(Vec::new())
+}
+
+/// Returns the names with which machines have used a client of Tang. Custodians begin a record's origin with that name.
+pub(super) fn machines(
+    env: &Env,
+    part: &PartialTenant,
+    keyring: KeyringId,
+    client: &str,
+) -> Result<BTreeSet<String>, AdminError> {
+    let doors = placed_doors(env, part.tenant(), part.doors());
+    let name = |record: AuditRecord| Some(record.origin?.strip_prefix("machine ")?.split(", ").next()?.to_owned());
+    Ok(gather(env, &doors, &query(part.tenant(), keyring, client))?.into_records().filter_map(name).collect())
+}
+
+fn query(tenant: &PartialState, keyring: KeyringId, client: &str) -> AuditQuery {
+    AuditQuery {
+        tenant: Some(tenant.id()),
+        keyring: Some(keyring),
+        client: Some(client.to_owned()),
+        ..AuditQuery::default()
+    }
 }
 
 fn newest(records: Vec<AuditRecord>, tenant: &PartialState) -> Vec<ClientUse> {

@@ -52,8 +52,8 @@ const BATCHES_UNTIL_REREAD: usize = 16;
 const MAX_NAMED: usize = 10;
 
 /// The effect of a rotation on programs. The mesh cannot tell what they use a key for.
-pub const PROGRAMS: &str = "Volumes keep their versions. Programs that use `key get` or `key load` without --key-version get \
-                            the new one, and need the previous one for their existing data";
+pub const PROGRAMS: &str = "Volumes keep their versions, and so do services until `keymesh-agent key switch`. New machines and agents \
+                            of 0.5.0 get the new one, and need the previous one for existing data";
 
 /// Selects the keys to rotate.
 #[derive(Debug, Clone, Default)]

@@ -52,13 +52,10 @@ pub fn with_successor(env: &Env, machine: &str, successor: PrincipalId) -> Resul
     let (instance, tenant) = (subject::instance(&mut part, machine)?.id, excerpts::whole(part.tenant())?);
     let refused = |what: String, hint: &str| Err(AdminError::usage(what).hint(hint));
     let enrolment = tenant.enrolment(&instance);
-    let Some(old) = enrolment
-        .as_ref()
-        .and_then(|known| known.holder())
-        .filter(|old| tenant.denial_of(&old.agent, &instance).is_none())
-    else {
+    // A restore may have revoked the old agent.
+    let Some(old) = enrolment.as_ref().and_then(|known| known.holder()) else {
         return refused(
-            format!("{instance} has no agent that gets keys"),
+            format!("{instance} has no agent"),
             "after a reinstallation, see `keymesh machine add --replace`",
         );
     };
@@ -75,7 +72,7 @@ pub fn with_successor(env: &Env, machine: &str, successor: PrincipalId) -> Resul
     }
     if tenant.enrolments_of(&successor).next().is_some() || tenant.denial_of(&successor, &instance).is_some() {
         return refused(
-            format!("{successor} has enrolled before, or is revoked"),
+            format!("{successor} has enrolled before, or it or the machine is revoked"),
             "copy the command that `keymesh-agent identity seal` prints",
         );
     }

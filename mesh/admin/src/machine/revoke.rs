@@ -32,7 +32,7 @@ use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::revocations::{RevocationList, RevocationStatus, longest_lease};
-use crate::session::change_set::{BaseState, ChangeSet};
+use crate::session::change_set::{BaseState, ChangeSet, SubmitReport};
 use crate::session::clock;
 use crate::session::connect::{self, FetchedTenant, NodeSelection};
 use crate::session::env::Env;
@@ -65,6 +65,8 @@ pub struct Revoked {
     /// The clients that trust the certificate of this gateway.
     clients: Vec<String>,
     effect: Effect,
+    /// True if the nodes that acknowledged it can refuse every request.
+    has_enough_nodes: bool,
     /// The instance, if it can have successors.
     member: Option<String>,
 }
@@ -93,7 +95,8 @@ impl Revoked {
     #[doc(hidden)]
     pub fn checked(mut self, env: &Env) -> Self {
         if self.effect == Effect::NotAsked {
-            self.wait(env, 2 * POLL_INTERVAL);
+            // Gossip may reach the custodians that this computer does not.
+            self.wait(env, if self.has_enough_nodes { 2 } else { 10 } * POLL_INTERVAL);
         }
         self
     }
@@ -138,6 +141,10 @@ impl Serialize for Revoked {
 impl Render for Revoked {
     fn text(&self, view: &View) -> String {
         self.outcome().text(view)
+    }
+
+    fn is_pending(&self) -> bool {
+        !self.has_enough_nodes && !matches!(self.effect, Effect::Effective(_))
     }
 }
 
@@ -209,6 +216,12 @@ fn stored(sent: SentReport, what: &str, effect: Effect, notes: &[String]) -> Cha
     };
     let nodes = list_words(&sent.accepted_by);
     ChangeOutcome::with_own_status(sent, what).line(format!("  stored by {nodes}; {status}")).notes(notes).unreached()
+}
+
+/// Returns true if no quorum can open a key without a custodian that has acknowledged the statements.
+fn can_refuse<G: BaseState>(sent: &SubmitReport<G>) -> bool {
+    let tenant = sent.held.tenant();
+    tenant.live_root().is_none() || tenant.is_stopped_by(&sent.delivery.nodes)
 }
 
 /// Revokes an instance, whatever key it uses.
@@ -302,6 +315,7 @@ fn revoke(env: &Env, part: PartialTenant, named: Named<Subject>, reason: &str) -
         notes,
         clients,
         effect: Effect::NotAsked,
+        has_enough_nodes: can_refuse(&sent),
         member,
     }))
 }
@@ -495,7 +509,10 @@ pub fn launched_by(env: &Env, launcher: &str, reason: &str) -> Result<Plan, Admi
     let impact = [vec![what], machines, vec![impact::REVOKED.to_owned(), back], notes.clone()].concat();
     let (launcher, reason) = (launcher.to_owned(), reason.to_owned());
     let draft = Draft::of(env, changes).warn(impact);
-    Ok(draft.send(NodeSelection::All, move |_, sent| revoked_of(sent.report(), &launcher, &reason, &revoked, &notes)))
+    Ok(draft.send(NodeSelection::All, move |env, sent| {
+        let is_pending = !env.has_node_flag() && !can_refuse(&sent);
+        revoked_of(sent.report(), &launcher, &reason, &revoked, &notes).pending_if(is_pending)
+    }))
 }
 
 /// Returns what to revoke for a launcher: its instances, and agents that claimed an instance which belongs to another
@@ -556,6 +573,7 @@ pub(crate) mod tests {
             notes,
             clients,
             effect: Effect::NotAsked,
+            has_enough_nodes: true,
         }
     }
 

@@ -115,12 +115,16 @@ fn end(env: &Env, signed: Vec<SignedPlace>, subject: &Subject) -> Vec<PlaceOutco
     for (mut outcome, changes, known, machines, names) in ended {
         if let Some(tenant) = changes.held.document.tenant() {
             outcome.next = next_steps::in_tenant(&changes.held.document, tenant, subject, &machines, &names);
-            let (now, later) = to_rotate(&changes.held.document, subject, &known);
+            let (mut now, later) = to_rotate(&changes.held.document, subject, &known);
             outcome.keys_later = later;
             if subject.principal.is_some_and(|who| !can_act(&changes.held.document, &who)) {
                 (outcome.known_versions, outcome.notes) =
                     known_versions::read(env, tenant, changes.doors(), &known, &names);
             }
+            // A new machine of a service would get other bytes than its data needs.
+            let read = outcome.known_versions.iter().filter(|known| known.is_for_services);
+            outcome.service_keys =
+                read.filter(|known| now.remove(&known.key).is_some()).map(|known| known.path.clone()).collect();
             if !now.is_empty() {
                 let which = Which { newest: Some(now), ..Which::default() };
                 match rotate::rotate(env, changes, &which, None) {

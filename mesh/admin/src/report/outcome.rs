@@ -28,6 +28,8 @@ pub struct ChangeOutcome {
     text: String,
     #[serde(skip)]
     is_bad: bool,
+    #[serde(skip)]
+    is_pending: bool,
 }
 
 impl ChangeOutcome {
@@ -40,7 +42,7 @@ impl ChangeOutcome {
 
     /// Returns an outcome whose text shows the status of the effect instead of that of the statements.
     pub fn with_own_status(sent: SentReport, text: impl Display) -> Self {
-        Self { sent, facts: Map::new(), text: text.to_string(), is_bad: false }
+        Self { sent, facts: Map::new(), text: text.to_string(), is_bad: false, is_pending: false }
     }
 
     /// Adds the fields of `facts` to the JSON.
@@ -112,6 +114,11 @@ impl ChangeOutcome {
     pub fn bad_if(self, bad: bool) -> Self {
         Self { is_bad: bad, ..self }
     }
+
+    /// Marks a denial that too few custodians have, so that the exit status is 7.
+    pub(crate) fn pending_if(self, is_pending: bool) -> Self {
+        Self { is_pending, ..self }
+    }
 }
 
 impl Render for ChangeOutcome {
@@ -121,6 +128,10 @@ impl Render for ChangeOutcome {
 
     fn is_bad(&self) -> bool {
         self.is_bad
+    }
+
+    fn is_pending(&self) -> bool {
+        self.is_pending
     }
 }
 
@@ -141,6 +152,10 @@ impl<T> Render for Outcome<T> {
 
     fn is_bad(&self) -> bool {
         self.change.is_bad
+    }
+
+    fn is_pending(&self) -> bool {
+        self.change.is_pending
     }
 }
 

@@ -3,8 +3,8 @@
 //! A dishonest node can acknowledge a statement and drop it, or pass it on without its ciphertexts. So each of f + 1 nodes gets
 //! both from the client. One of them is honest, and sends them to the others.
 //!
-//! With fewer acknowledgements, a command warns but succeeds, because revocations and scripts have to work in an
-//! outage.
+//! With fewer acknowledgements, a command still sends its change, because revocations have to work in an outage. It reports the
+//! change as unconfirmed, and has its own exit status.
 
 use std::collections::BTreeSet;
 

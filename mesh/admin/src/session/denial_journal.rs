@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use data_encoding::BASE64URL_NOPAD;
 use keymesh_client::atomic_file::AtomicFile;
-use keymesh_wire::body::{Body, KeyState, Verdict};
+use keymesh_wire::body::{Body, KeyState, ReplacedAgents, Verdict};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 
@@ -47,7 +47,9 @@ pub struct Decision {
 
 /// Returns true if the journal records signatures under such a statement.
 pub(crate) fn is_recorded(body: &Body) -> bool {
-    is_denial(body) || replay::is_lift(body) || matches!(body, Body::AddAdmin(_))
+    is_denial(body)
+        || replay::is_lift(body)
+        || matches!(body, Body::AddAdmin(_) | Body::ReplaceAgents(ReplacedAgents { successor: Some(_), .. }))
 }
 
 /// Returns true if a statement takes something away, such as an approval, or the support for a proposal.

@@ -27,4 +27,9 @@ pub trait Render: Serialize {
     fn is_bad(&self) -> bool {
         false
     }
+
+    /// Returns true if too few nodes have a denial for it to take effect, so that the exit status is 7.
+    fn is_pending(&self) -> bool {
+        false
+    }
 }

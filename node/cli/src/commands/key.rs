@@ -81,8 +81,8 @@ person could read: a node that was displaced, left the mesh or lost the right to
 necessary, it first opens a new generation and waits until a lessee has attested it. You can interrupt and repeat it. It only
 lists imported keys, keys that clients of gateways stored, and keys of Tang clients whose root was replaced.
 
-Old versions remain, and volumes keep using theirs. But a program that uses a key as a password gets the new version, unless
-it names one: keymesh-agent key get KEY --key-version VERSION")]
+Old versions remain, and volumes and services keep using theirs. A service changes to the new one after `keymesh-agent key switch`
+on its machine. A machine that has never read the key gets the new version.")]
     Rotate(Rotate),
     /// Propose a maximum age of keys; reports, metrics and `keymesh status` name keys that reach it
     #[command(after_help = "\

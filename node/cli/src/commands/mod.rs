@@ -268,6 +268,7 @@ fn with_context(
     warnings.extend(env.warnings());
     let mut output = done.map_err(|error| right::explained(env, error))?;
     // A command with several steps may report only some of them.
+    output.is_pending |= env.unconfirmed().is_some();
     if let (Some(fields), Some(unconfirmed)) = (output.json.as_object_mut(), env.unconfirmed()) {
         fields.insert("unconfirmed".to_owned(), to_json(&unconfirmed));
     }

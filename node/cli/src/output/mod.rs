@@ -22,7 +22,7 @@ pub struct Output {
     pub json: Value,
     /// True if the result is a problem, so that the exit status is 1 although the command ran.
     pub bad: bool,
-    /// True if a tenant is not yet what its file says, which has its own exit status.
+    /// True if too few nodes have a change, or a tenant is not yet what its file says. That has its own exit status.
     pub is_pending: bool,
 }
 
@@ -33,7 +33,11 @@ impl Output {
 
     /// Renders a report for the reader of standard output.
     pub fn of(report: &impl Render, detail: Detail) -> Self {
-        Self::new(report.text(&view(detail)), to_json(report)).bad_if(report.is_bad())
+        Self {
+            bad: report.is_bad(),
+            is_pending: report.is_pending(),
+            ..Self::new(report.text(&view(detail)), to_json(report))
+        }
     }
 
     /// Renders a report in its short form.

@@ -220,6 +220,9 @@ async fn change_settings(call: &Call<'_>, name: &str) -> Outcome {
     match find(call, name).await? {
         Some(mut secret) => {
             secret.settings = changed_settings(secret.settings, call)?;
+            if call.fields.number("max_versions")?.is_some() {
+                secret.restore_hidden();
+            }
             store(call, &secret, now).await
         }
         None if call.verb == Verb::Patch => Err(Failure::absent().like_vault()),

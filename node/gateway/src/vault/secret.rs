@@ -3,6 +3,9 @@
 //! The mesh identifies versions by random ids and can add one that no client was told about, for example after a request
 //! that timed out. So the attributes assign each number to one id, and only versions after the last known one get new
 //! numbers. A number thus never changes its value. Random bytes that an admin added get no number.
+//!
+//! Versions beyond a secret's limit stay in the attributes, and return when the limit rises. Their time of deletion marks them as hidden,
+//! because gateways of 0.5.0 refuse further fields.
 
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::rfc3339;
@@ -11,12 +14,14 @@ use serde_json::{Value, json};
 
 use super::answer::Failure;
 use super::record::{self, Record, Settings, ValueRef, Versioned};
-use crate::service::Object;
+use crate::service::{Object, ObjectVersion};
 
-/// The number of versions to keep, unless the secret's settings say otherwise.
-const DEFAULT_VERSIONS: u32 = 10;
-/// The largest number of versions to keep, because attributes are limited.
+/// The default and largest number of versions to keep, because attributes are limited.
 pub(super) const MAX_VERSIONS: u32 = 100;
+/// The time of deletion of a hidden version.
+const HIDDEN: WallTime = WallTime(0);
+/// The same for one that returns as deleted.
+const HIDDEN_AND_DELETED: WallTime = WallTime(1);
 
 pub(super) struct Secret {
     pub(super) key: KeyId,
@@ -74,6 +79,11 @@ impl Secret {
             let (value, created) = (known.version, known.created);
             versions.push(NumberedVersion { number: latest, value, created, deleted: None, destroyed: false });
         }
+        let oldest = versions.first().and_then(|oldest| Some((oldest.number, place(oldest.value)?)));
+        if let Some((number, at)) = oldest.filter(|_| object.gaps.versions == 0) {
+            let room = (MAX_VERSIONS as usize).saturating_sub(stored.versions.len());
+            versions.splice(..0, unlisted(&object.versions[..at], number, room));
+        }
         let Versioned { settings, updated, .. } = stored;
         let (key, created, newest) = (object.key, object.created, newest.version);
         Ok(Self { key, created, updated, settings, latest, newest, versions })
@@ -107,18 +117,28 @@ impl Secret {
         let deleted = deletion(&self.settings, now);
         record.latest = record.latest.saturating_add(1);
         record.versions.push(record::Version { value: ValueRef::After(self.newest), deleted, destroyed: false });
-        let kept = match self.settings.max_versions {
-            0 => DEFAULT_VERSIONS,
-            set => set.min(MAX_VERSIONS),
-        };
-        let excess = record.versions.len().saturating_sub(kept as usize);
-        record.versions.drain(..excess);
+        record.versions.drain(..record.versions.len().saturating_sub(MAX_VERSIONS as usize));
+        for version in record.versions.iter_mut().rev().skip(self.limit()) {
+            version.deleted = Some(version.deleted.map_or(HIDDEN, |time| time.min(HIDDEN_AND_DELETED)));
+        }
         record
+    }
+
+    /// Brings back the hidden versions that the present limit allows.
+    pub(super) fn restore_hidden(&mut self) {
+        let limit = self.limit();
+        for version in self.versions.iter_mut().rev().take(limit).filter(|version| version.is_hidden()) {
+            version.deleted = (version.deleted == Some(HIDDEN_AND_DELETED)).then_some(version.created);
+        }
+    }
+
+    fn limit(&self) -> usize {
+        Some(self.settings.max_versions).filter(|set| *set > 0).unwrap_or(MAX_VERSIONS) as usize
     }
 
     /// Returns the versions that have data, oldest first.
     pub(super) fn versions(&self) -> impl Iterator<Item = &NumberedVersion> {
-        self.versions.iter().filter(|version| version.number > 0)
+        self.versions.iter().filter(|version| version.number > 0 && !version.is_hidden())
     }
 
     /// Returns a version; 0 means the newest.
@@ -128,7 +148,7 @@ impl Secret {
     }
 
     pub(super) fn version_mut(&mut self, number: u32) -> Option<&mut NumberedVersion> {
-        self.versions.iter_mut().find(|version| version.number == number && number > 0)
+        self.versions.iter_mut().find(|version| version.number == number && number > 0 && !version.is_hidden())
     }
 
     /// Describes a version as responses about it do.
@@ -168,6 +188,10 @@ impl NumberedVersion {
         self.destroyed || self.deleted.is_some_and(|deleted| deleted <= now)
     }
 
+    fn is_hidden(&self) -> bool {
+        self.deleted.is_some_and(|time| time <= HIDDEN_AND_DELETED)
+    }
+
     fn describe(&self) -> Value {
         json!({
             "created_time": timestamp(self.created),
@@ -175,6 +199,21 @@ impl NumberedVersion {
             "destroyed": self.destroyed,
         })
     }
+}
+
+/// Returns the last `room` of the versions that 0.5.0 has removed from the attributes, if their numbers are certain. They are the
+/// `earlier` ones before the version `next`. Nothing shows which of them were deleted, so they return as deleted.
+fn unlisted(earlier: &[ObjectVersion], next: u32, room: usize) -> Vec<NumberedVersion> {
+    let own = Vec::from_iter(earlier.iter().filter(|known| !known.is_foreign));
+    let hidden = |(number, known): (u32, &&ObjectVersion)| NumberedVersion {
+        number,
+        value: known.version,
+        created: known.created,
+        deleted: Some(HIDDEN_AND_DELETED),
+        destroyed: false,
+    };
+    let is_certain = own.len() + 1 == next as usize;
+    (1..).zip(&own).filter(|_| is_certain).skip(own.len().saturating_sub(room)).map(hidden).collect()
 }
 
 /// Returns the time at which a version of this moment is deleted automatically.
@@ -202,7 +241,6 @@ mod tests {
     use keymesh_wire::body::KeyState;
 
     use super::*;
-    use crate::service::ObjectVersion;
 
     const NOW: WallTime = WallTime(1_700_000_000_123);
 
@@ -284,6 +322,31 @@ mod tests {
             found = secret(&object(&values, found.record_with_new_version(NOW)));
         }
         assert_eq!((numbers(&found), found.latest), (vec![(3, 4), (4, 5)], 4));
+    }
+
+    #[test]
+    fn a_higher_limit_brings_versions_back_as_they_were() {
+        let record = Secret::first_record(1, Settings { max_versions: 2, ..Settings::default() }, NOW);
+        let mut found = secret(&object(&[1], record));
+        for last in 2..=5 {
+            found.version_mut(2).into_iter().for_each(|version| version.destroyed = true);
+            found.version_mut(3).into_iter().for_each(|version| version.deleted = Some(NOW));
+            found = secret(&object(&Vec::from_iter(1..=last), found.record_with_new_version(NOW)));
+        }
+        assert_eq!(numbers(&found), vec![(4, 4), (5, 5)]);
+        let mut shortened = found.record(NOW);
+        shortened.versions.drain(..3);
+        let raised = |mut secret: Secret| {
+            secret.settings.max_versions = 5;
+            secret.restore_hidden();
+            Vec::from_iter(secret.versions().map(|version| (version.value.as_bytes()[0], version.is_gone(NOW))))
+        };
+        assert_eq!(raised(found), [(1, false), (2, true), (3, true), (4, false), (5, false)]);
+
+        // These are the attributes of 0.5.0. With a version that no client was told about, the numbers are unknown.
+        let of_release = |values: &[u8]| raised(secret(&object(values, shortened.clone())));
+        assert_eq!(of_release(&[1, 2, 3, 4, 5]), [(1, true), (2, true), (3, true), (4, false), (5, false)]);
+        assert_eq!(of_release(&[1, 9, 2, 3, 4, 5]), [(4, false), (5, false)]);
     }
 
     #[test]

@@ -46,10 +46,8 @@ fn a_file_with_the_required_fields_gets_the_defaults() {
     };
     let zone: Zone = "aws/eu-west-1a".parse().expect("a zone");
     let expected = Config::new(Path::new("/etc/keymesh"), MeshId::from_bytes([7; 32]), "n1".to_owned(), zone, listen);
-    // Files of earlier versions do not restrict who creates tenants, and new ones do.
-    assert_eq!((config.new_tenants, config.warnings().len()), (None, 1));
-    assert_eq!((expected.new_tenants, expected.warnings().len()), (Some(TenantCreators::Operators), 0));
-    assert_eq!(config, Config { new_tenants: None, ..expected });
+    assert_eq!((config.new_tenants, config.warnings().len()), (TenantCreators::Operators, 0));
+    assert_eq!(config, expected);
     assert_eq!(config.data_dir, Path::new("/etc/keymesh/data"));
     assert_eq!(config.key_file, Path::new("/etc/keymesh/node.key"));
     assert_eq!(config.provider, "aws");
@@ -80,7 +78,7 @@ fn a_written_file_reads_back_and_is_never_overwritten() {
     config.tenant_keys = Some(1_000_000);
     config.tenant_limits =
         TenantLimits { rights: 101, rights_mib: 2, objects: 33, objects_mib: 4, daily_mib: 5, full_tenants: 6 };
-    config.new_tenants = Some(TenantCreators::Anyone);
+    config.new_tenants = TenantCreators::Anyone;
     config.forward = Forward {
         syslog: Some(Syslog::Tcp("siem.example:601".to_owned())),
         otlp: Some("http://127.0.0.1:4318".parse().expect("a collector")),

@@ -34,7 +34,7 @@ use keymesh_client::passphrase_input::from_descriptor;
 use keymesh_client::roster_file::RosterFile;
 use keymesh_client::system::randomness;
 use keymesh_listener::{Clients, OpenListener};
-use keymesh_mesh::replica::{Replica, ReplicaConfig, RestoreError, TenantCreators};
+use keymesh_mesh::replica::{Replica, ReplicaConfig, RestoreError};
 use keymesh_wire::ids::NodeId;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -229,7 +229,7 @@ impl Running {
             refresh_after: config.refresh_after,
             rises: config.rises,
             tenant_keys: config.tenant_keys,
-            tenant_creators: config.new_tenants.unwrap_or(TenantCreators::Anyone),
+            tenant_creators: config.new_tenants,
         };
         log_addresses(&config);
         let cold_store = disk.cold_store();

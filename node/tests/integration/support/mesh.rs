@@ -61,7 +61,7 @@ impl Mesh {
             let listen = Addresses { mesh: free_port(), door: free_port() };
             let zone = "aws/a".parse().expect("a zone");
             let mut config = Config::new(&folder, mesh_id(), format!("n{place}"), zone, listen);
-            config.new_tenants = Some(TenantCreators::Anyone);
+            config.new_tenants = TenantCreators::Anyone;
             keyfile::create(&config.key_file, KeyKind::Node, &identity).expect("a key file");
             fs::write(folder.join("mesh.genesis"), genesis.bytes()).expect("written");
             let card = NodeCard {

@@ -40,6 +40,24 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "switch-service-key",
+        weight: |model| model.weight(!used_by_services(model).is_empty(), 2),
+        run: |life| {
+            let file = life.dice.pick(used_by_services(&life.model));
+            let Data::Machine(MachineData { machine, key, version, .. }) = life.model.data[&file].clone() else {
+                unreachable!("only machines have services")
+            };
+            let (id, newest) = (life.model.keys[&key].id.clone(), life.newest(&key)?);
+            for (option, expected) in [(format!(" --key-version {}", version.id), version), (String::new(), newest)] {
+                life.on_machine(&machine, &format!("key switch {id}{option}"))?;
+                let got = life.soon(|| Ok(life.agent(&machine).json(["key", "get", &id, "--reveal", "--json"])?))?;
+                Check::Lost
+                    .require(got.text("/revealed")? == expected.hex, format!("a service gets other bytes for {key}"))?;
+            }
+            Ok(())
+        },
+    },
+    Step {
         name: "rotate-volume",
         weight: |model| model.weight(!model.volumes().is_empty(), 3 + model.unfinished()),
         run: |life| rotate_volume(life, &life.dice.pick(life.model.volumes())),
@@ -124,6 +142,13 @@ fn note_volume(life: &mut Life, file: &str, data: MachineData) -> Result<(), Fau
     Check::Effect.require(uses_newest, format!("{file} does not use the newest version of {}", data.key))?;
     life.model.data.insert(file.to_owned(), Data::Machine(data));
     Ok(())
+}
+
+/// Returns the files that services of permitted machines have encrypted with active keys.
+fn used_by_services(model: &Model) -> Vec<String> {
+    let (machines, keys) = (model.permitted_machines(), model.keys_in(KeyState::Active));
+    let is_used = |data: &Data| matches!(data, Data::Machine(data) if !data.is_volume && machines.contains(&data.machine) && keys.contains(&data.key));
+    model.data.iter().filter(|(_, data)| is_used(data)).map(|(file, _)| file.clone()).collect()
 }
 
 fn machine_and_key(life: &Life) -> (String, String) {

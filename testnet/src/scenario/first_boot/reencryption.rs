@@ -9,11 +9,11 @@ use crate::report::Step;
 /// Defines `begin`, which starts the command as a job, and returns once `cryptsetup` rewrites a part.
 const FUNCTIONS: &str = r#"set -m
 cd /root
-disk=/dev/disk/by-id/google-data
-again() { keymesh-agent volume reencrypt --file $disk --key-file recovery.txt; }
+disk=/dev/sda
+again="keymesh-agent volume reencrypt --file $disk --key-file recovery.txt"
 data_key() { cryptsetup luksDump --dump-json-metadata $disk | grep '"digest"'; }
 begin() {
-    again >job.log 2>&1 &
+    $again >job.log 2>&1 &
     job=$!
     until head -c 16384 $disk | grep -a in-reencryption >/dev/null; do kill -0 $job || { cat job.log; exit 1; }; done
 }
@@ -31,32 +31,26 @@ head -c 16M /dev/urandom >$mount/large
 sha256sum $mount/large >sums
 data_key >data_key; sync";
 
-const WHILE_WRITING: &str = "begin
-head -c 4M /dev/urandom >new
-dd if=new of=$mount/new conv=fsync
-sed \"s|new|$mount/new|\" <(sha256sum new) >>sums
-wait $job
-is_intact";
-
-/// Ends the job as a terminal does.
-const SIGNALS: &str = "for signal in INT HUP; do
+/// Signals the job as a terminal does, while a file is written.
+const SIGNALS: &str = r#"for signal in INT HUP; do
+    head -c 4M /dev/urandom >$signal
+    sha256sum $signal | sed "s|$signal|$mount/$signal|" >>sums
     begin
     kill -$signal -- -$job
-    while pidof cryptsetup; do sleep 1; done >/dev/null
-    sha256sum --check --quiet sums
-    again
+    dd if=$signal of=$mount/$signal conv=fsync
+    wait $job || $again
     is_intact
-done";
+done"#;
 
 /// Leaves a part of the disk suspended.
 const KILL: &str = "begin
 kill -KILL -- -$job
 while pidof cryptsetup; do sleep 1; done >/dev/null
-if again 2>refusal; then exit 1; fi
+if $again 2>refusal; then exit 1; fi
 grep 'reset the machine' refusal
 sync refusal";
 
-const CONTINUE: &str = "again\nis_intact";
+const CONTINUE: &str = "$again\nis_intact";
 
 pub(super) const REENCRYPTION: Step<FirstBoot> = Step {
     name: "reencrypt",
@@ -66,7 +60,7 @@ pub(super) const REENCRYPTION: Step<FirstBoot> = Step {
         member.machine.disks.add_data();
         member.boot("")?;
         member.expect_service(report)?;
-        for script in [PREPARE, WHILE_WRITING, SIGNALS, KILL] {
+        for script in [PREPARE, SIGNALS, KILL] {
             member.run(&format!("{FUNCTIONS}\n{script}"))?;
         }
         member.cut_power()?;

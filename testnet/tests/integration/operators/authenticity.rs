@@ -20,7 +20,7 @@ use keymesh_testnet::topology::Place;
 use keymesh_wire::entries::{CustodyProof, TenantOverview};
 use keymesh_wire::error::AWAITS_APPROVAL;
 use keymesh_wire::ids::{DocumentId, TenantId};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::people::{json, person, refused, run};
 
@@ -136,17 +136,23 @@ fn clients_count_the_same_admins_as_the_nodes() {
     expect_admins(2);
     // Clients would remember a removal permanently, so they see it only when it is final.
     mesh.net.kill(&[1, 2]);
+    let unconfirmed = |tool: &Tool, line: &[&str]| -> Value {
+        serde_json::from_str(&run(&tool.with(["--json"]), line, 7)).expect("JSON")
+    };
     for _ in 0..2 {
-        let proposed = json(&in_tenant(&mesh, "admin"), &["admin", "remove", "bob"]);
+        let proposed = unconfirmed(&tools["admin"], &["admin", "remove", "bob"]);
         assert!(proposed["unconfirmed"].is_object(), "{proposed}");
     }
-    change(&["bob"], "remove", "bob");
+    for line in [&["revoke", &mesh.instance.subject, "--reason", "stolen"][..], &["halt", "--reason", "stolen"]] {
+        unconfirmed(&tools["admin"], line);
+    }
+    unconfirmed(&tools["bob"], &["admin", "remove", "bob"]);
     let (counted, shown) = count_admins(&mesh);
     assert_eq!((counted.admins().admins.len(), shown.admins.len()), (2, 1));
 
     let admin = format!("admin={}", mesh.net.key_of("admin").display());
     let create = ["tenant", "create", "beta", "--admin", &admin, "--endorsements", "1", "--nodes", "n1", "n2", "n3"];
-    let created = json(&person(&mesh.net, "admin"), &create);
+    let created = unconfirmed(&person(&mesh.net, "admin"), &create);
     assert_eq!(created["unconfirmed"], json!({"acknowledged": 1, "needed": 2}), "{created}");
 
     // The command refuses while n1 still has its connection to n3.

@@ -149,6 +149,13 @@ fn a_reencrypted_volume_keeps_its_header_and_gets_a_new_copy(fixture: &Fixture) 
     assert!(command.status().expect("it runs").success());
     let restore = ["header", "restore", "--key", &key, "--uuid", &uuid, "--overwrite"];
     assert_eq!(fixture.succeeds(&restore, &file).value["changed"], false, "the copy has the earlier key for the data");
+    // As after a restore from an older backup, no version of the key opens this header.
+    let (later, passphrase) = (fixture.path("later.img"), fixture.path("only-passphrase"));
+    fs::copy(&file, &later).and_then(|_| fs::write(&passphrase, "recovery")).expect("written");
+    let mut command = Command::new("cryptsetup");
+    command.args(["luksChangeKey", "--pbkdf=pbkdf2", "--pbkdf-force-iterations=1000", "--key-file", &key_file]);
+    assert!(command.args([&later, &passphrase]).status().expect("it runs").success());
+    fixture.is_not_restored(&fixture.mesh.instance, &restore[2..], &later, "was encrypted again");
     let stored = fixture.succeeds(&["header", "store"], &file).value;
     assert!(stored["changed"] == true && stored["warnings"].to_string().contains("volume rotate"), "{stored}");
     let rotated = fixture.succeeds(&["rotate"], &file).value;

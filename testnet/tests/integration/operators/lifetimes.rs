@@ -57,7 +57,7 @@ fn an_imported_key_is_released_unchanged(mesh: &ReadyMesh) {
     assert_eq!(shown.text("/versions/1/origin").expect("an origin"), "imported");
     let key = shown.text("/key").expect("an id");
     mesh.net.wait_equal(&mesh.net.all(), TIMEOUT).expect("all nodes have the new version");
-    let get = ["key", "get", &key, "--class", "leased", "--out-fd", "1"];
+    let get = ["key", "get", &key, "--newest", "--class", "leased", "--out-fd", "1"];
     let got = mesh.instance.agent_plain().run(get).expect("it runs");
     assert!(got.succeeded() && got.stdout == [0x7b; 32], "{}", got.stderr);
 }

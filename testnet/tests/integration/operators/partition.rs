@@ -77,7 +77,9 @@ fn changes_take_effect_on_both_sides_of_a_partition() {
     let refused = both.run(halt.split(' ')).expect("it runs");
     assert_eq!(refused.status, Some(1), "{refused:?}");
     assert!(refused.error()["message"].to_string().contains("--node"), "{refused:?}");
-    diverge(net, [halt, halt]);
+    // One custodian of three cannot stop the releases.
+    let statuses = SIDES.map(|side| admin(net, side).run(halt.split(' ')).expect("it runs").status);
+    assert_eq!(statuses, [Some(7), Some(0)]);
 
     net.cut(&[&net.all()]).expect("healed");
     net.wait_equal(&net.all(), TIMEOUT).expect("all nodes agree");

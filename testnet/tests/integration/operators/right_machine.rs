@@ -25,6 +25,7 @@ fn keys_go_only_to_their_machines() {
     an_enrolled_machine_changes_to_a_sealed_key(&fixture);
     an_outdated_copy_is_detected_with_key_get(&fixture, &key);
     a_revocation_is_complete_only_after_the_data_has_a_new_key(&fixture);
+    super::service_key::a_service_keeps_its_version(&fixture);
 }
 
 impl Fixture {
@@ -156,6 +157,8 @@ fn a_revocation_is_complete_only_after_the_data_has_a_new_key(fixture: &Fixture)
     on_bare("volume format --size 20M --key default/keys/bare");
     let (agent, file) = (fixture.agent("mail"), "--file @mail/data.img");
     fixture.run(&agent, 0, &format!("volume recovery {file} --save @recovery.txt"));
+    fixture.run(&fixture.0.net.cli_as("kim"), 0, "key create default/keys/moved");
+    fixture.machine_with_volume("old", "--key default/keys/moved --permit");
     let is_complete = || fixture.admin(0, "person revoke kim --yes")["complete"] == true;
     assert!(!is_complete());
     fixture.run(&agent, 0, &format!("volume rotate {file}"));
@@ -168,6 +171,11 @@ fn a_revocation_is_complete_only_after_the_data_has_a_new_key(fixture: &Fixture)
     fixture.run(&agent, 0, &format!("volume reencrypt {file} --key-file @recovery.txt"));
     assert!(data() != before && !is_complete(), "a volume without a copy was only rotated");
     assert_eq!(on_bare("volume reencrypt")["header_copy"], false);
+    fixture.run(&fixture.agent("old"), 0, "volume rotate --file @old/data.img");
+    fixture.admin(0, "key assign default/keys/moved mail --permit --yes");
+    fixture.admin(0, "revoke old --reason retired");
+    assert!(!is_complete(), "a disk has moved to another machine");
+    fixture.run(&agent, 0, "volume reencrypt --file @old/data.img");
     assert!(is_complete());
     fixture.unlock(0, "mail");
     fixture.run(&fixture.program("cryptsetup"), 0, "open --test-passphrase --key-file @recovery.txt @mail/data.img");

@@ -105,6 +105,14 @@ pub(super) fn restore(common: &Common, how: Restore) -> CommandResult {
         }
         return Ok(Report::new(text, json, settings.warnings));
     }
+    if *evidence != Match::Data && copy.is_older_than(&cryptsetup, &file) {
+        let text = format!(
+            "{} was encrypted again after this copy, which would make its data unreadable; open it with its recovery passphrase, or \
+             restore a later backup of the mesh",
+            path(&file)
+        );
+        return Err(Failure::new(Status::Refused, text));
+    }
     if !overwrite {
         ensure_nothing_is_lost(&cryptsetup, &file, copy, *evidence)?;
     }
@@ -196,7 +204,6 @@ fn ensure_nothing_is_lost(
         return Ok(());
     };
     let size = copy.facts.layout.data_offset.div_ceil(1 << 20);
-    // A copy from before `cryptsetup reencrypt` has the volume's id, but only the present header has the key for its data.
     let unconfirmed = if evidence == Match::Id { ", and the copy decrypts no data on it" } else { "" };
     let save = match cryptsetup.header(file) {
         Ok(_) => "save its header with `cryptsetup luksHeaderBackup`, then ",

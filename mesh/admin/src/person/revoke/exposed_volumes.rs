@@ -2,7 +2,7 @@
 //!
 //! The record of a header is named after the data's key. `volume rotate` changes that record, and `volume reencrypt` removes it and
 //! begins another one. An agent that stores no copies leaves a removal for each of the two keys. Its volume is known by its
-//! receipts or, if its key is leased, by one earlier removal.
+//! receipts, or else by one earlier removal.
 
 use keymesh_mesh::state::tenant::StoredHeader;
 use keymesh_wire::time::WallTime;
@@ -47,13 +47,16 @@ impl Volumes {
     pub fn are_exposed_by(&self, version: Period, was_released: bool) -> bool {
         let has_opened = |record: &Record| !version.ends_before(record) && version.from <= record.last;
         // A first record can be later than its volume, so it shows a new key only next to the removal of another one.
-        let follows_removal =
-            |place: usize| self.records.iter().enumerate().any(|(other, record)| other != place && !record.has_copy);
+        // A copy is stored before that removal.
+        let replaces_another = |place: usize, new: &Record| {
+            let is_replaced = |old: &Record| !old.has_copy && (!new.has_copy || new.first <= old.last);
+            self.records.iter().enumerate().any(|(other, old)| other != place && is_replaced(old))
+        };
         let has_new_key = self
             .records
             .iter()
             .enumerate()
-            .any(|(place, record)| version.ends_before(record) && follows_removal(place));
+            .any(|(place, new)| version.ends_before(new) && replaces_another(place, new));
         let exist = self.has_receipts || !self.records.is_empty();
         self.records.iter().any(|record| record.has_copy && has_opened(record)) || exist && was_released && !has_new_key
     }
@@ -76,6 +79,7 @@ mod tests {
             ("encrypted again before the rotation", vec![record(11, 12, false), record(12, 21, true)], true),
             ("the same without copies", vec![record(12, 12, false), record(13, 13, false)], true),
             ("one of two volumes", vec![record(11, 21, true), record(11, 22, false), record(22, 22, true)], true),
+            ("a new volume after a removal", vec![record(11, 21, false), record(22, 22, true)], true),
             ("encrypted again", vec![record(11, 22, false), record(22, 22, true)], false),
             ("the same without copies", vec![record(21, 21, false), record(22, 22, false)], false),
         ] {

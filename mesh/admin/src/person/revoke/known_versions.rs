@@ -41,6 +41,9 @@ pub struct KnownVersion {
     /// The machines in the first two lists that are gateways of the keyring, and have no known volume with the key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<String>,
+    /// True if machines have read the key, and nothing shows that it opens a volume.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_services: bool,
 }
 
 impl KnownVersion {
@@ -79,34 +82,44 @@ pub fn read(
         claims.any(|claim| tenant.denial_of(&claim.agent, instance).is_none())
     };
     let mut by_key: BTreeMap<Option<KeyId>, Vec<Request>> = BTreeMap::new();
-    for release in releases.into_iter().filter(|release| release.instance.as_ref().is_some_and(has_access)) {
+    for release in releases {
         by_key.entry(release.key).or_default().push(release);
     }
     let of_key = |known: &KnownKey| {
         let Some(key) = tenant.keys.get(&known.key) else { return Vec::new() };
         let used =
             |release: &Request| Some((release.instance.clone()?, version_at(key, release.version, release.time)?));
-        let releases = by_key.get(&Some(known.key)).into_iter().flatten();
+        let all = by_key.get(&Some(known.key)).into_iter().flatten();
+        let releases = all.clone().filter(|release| release.instance.as_ref().is_some_and(has_access));
+        // The disk of a revoked machine may have moved to the key's present owner.
+        let keeper = |instance: String| {
+            [instance].into_iter().chain(key.owner.as_deref().map(|owner| owner.instance.clone())).find(has_access)
+        };
         let got: Vec<Use<'_>> = releases.clone().filter_map(used).collect();
         let certain = releases.clone().filter(|release| release.delivery == Delivery::Released).filter_map(used);
         let records = tenant.header_copies.iter().filter(|((of, _), _)| *of == known.key).filter_map(|(_, copy)| {
             let present = tenant.enrolments_of(&copy.change.agent).next().map(|(instance, _)| instance.to_owned());
             let instance =
                 present.or_else(|| Some(tenant.former_claim_of(&copy.change.agent)?.facts.instance.clone()))?;
-            has_access(&instance).then_some((instance, copy))
+            Some((keeper(instance)?, copy))
         });
         let copies = records.clone().filter(|(_, record)| record.change.ciphertext.is_some());
         let volumes = copies.filter_map(|(instance, copy)| Some((instance, version_at(key, None, copy.change.time)?)));
+        let is_read = releases.clone().any(|release| release.client.is_none());
         let mut by_machine: BTreeMap<String, Volumes> = BTreeMap::new();
         records.for_each(|(instance, record)| by_machine.entry(instance).or_default().records.push((&**record).into()));
         for instance in releases.filter(|release| release.has_receipt).filter_map(|release| release.instance.clone()) {
             by_machine.entry(instance).or_default().has_receipts = true;
         }
-        let released: BTreeSet<_> = got.iter().map(|(machine, version)| (machine, version.wrapped.version)).collect();
+        let is_for_services = by_machine.is_empty() && is_read;
+        let released: BTreeSet<_> = all
+            .filter_map(used)
+            .filter_map(|(machine, version)| Some((keeper(machine)?, version.wrapped.version)))
+            .collect();
         let exposed = |id: VersionId| {
             let Some(period) = period_of(key, id) else { return Vec::new() };
             let is_exposed = |(machine, volumes): &(&String, &Volumes)| {
-                volumes.are_exposed_by(period, released.contains(&(*machine, id)))
+                volumes.are_exposed_by(period, released.contains(&((*machine).clone(), id)))
             };
             by_machine.iter().filter(is_exposed).map(|(machine, _)| machine.clone()).collect()
         };
@@ -114,7 +127,9 @@ pub fn read(
         let gateways = agents.flat_map(|agent| tenant.enrolments_of(agent)).map(|(instance, _)| instance.to_owned());
         let versions =
             with_machines(known, &got, &certain.collect::<Vec<_>>(), &volumes.collect::<Vec<_>>(), &gateways.collect());
-        versions.into_iter().map(|one| KnownVersion { exposed_volumes: exposed(one.version), ..one }).collect()
+        let complete =
+            |one: KnownVersion| KnownVersion { exposed_volumes: exposed(one.version), is_for_services, ..one };
+        versions.into_iter().map(complete).collect()
     };
     (known.into_iter().flat_map(of_key).collect(), notes)
 }
@@ -164,6 +179,7 @@ fn with_machines(
             path: known.path.clone(),
             version: *id,
             exposed_volumes: Vec::new(),
+            is_for_services: false,
             earlier_machines: all.difference(&machines).copied().cloned().collect(),
             machines: machines.into_iter().cloned().collect(),
         }
@@ -189,12 +205,14 @@ pub fn describe(versions: &[KnownVersion], name: &str) -> Vec<String> {
             unexposed(&known.machines).into_iter().partition(|machine| known.gateways.contains(machine));
         if !known.exposed_volumes.is_empty() {
             line += &format!(
-                "; it reveals the data's key on {}: keymesh-agent volume reencrypt",
+                "; it reveals the data's key on {}: keymesh-agent volume reencrypt; if that volume is gone, destroy the key once \
+                 nothing else needs it",
                 abridged(&known.exposed_volumes)
             );
         }
         if !others.is_empty() {
-            line += &format!("; still in use on {}: keymesh-agent volume reencrypt", abridged(&others));
+            let command = if known.is_for_services { "key switch" } else { "volume reencrypt" };
+            line += &format!("; still in use on {}: keymesh-agent {command}", abridged(&others));
         }
         if !gateways.is_empty() {
             line += &format!("; clients of {} still use it, so let them encrypt their data again", abridged(&gateways));
@@ -229,6 +247,7 @@ mod tests {
                 earlier_machines: Vec::new(),
                 exposed_volumes: Vec::new(),
                 gateways: vec!["gw".into()],
+                is_for_services: false,
             }]
         };
         let (gateway, both) = (used_by(&["gw"]), used_by(&["db", "gw"]));

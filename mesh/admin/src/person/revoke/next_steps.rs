@@ -149,7 +149,7 @@ pub fn everywhere(name: &str, was_operator: bool, has_rotated: bool) -> Vec<Next
     if has_rotated {
         let what = "Volumes still open with the old versions of their keys. On each machine with a volume, change that"
             .to_owned();
-        steps.push(step(what, ["keymesh-agent volume rotate".to_owned()]));
+        steps.push(step(what, ["keymesh-agent volume reencrypt --file DISK".to_owned()]));
     }
     if was_operator {
         let what = format!(

@@ -57,6 +57,9 @@ pub struct PlaceOutcome {
     pub keys: Option<RotationReport>,
     /// The number of keys that are rotated once the person has no rights.
     pub keys_later: usize,
+    /// The paths of the keys that were not rotated, because services read them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub service_keys: Vec<String>,
     /// Once the person has no rights: every version that the person could have known.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub known_versions: Vec<KnownVersion>,
@@ -138,7 +141,7 @@ impl PlaceOutcome {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.has_ended_all() && !self.known_versions.iter().any(KnownVersion::is_in_use)
+        self.has_ended_all() && self.service_keys.is_empty() && !self.known_versions.iter().any(KnownVersion::is_in_use)
     }
 
     /// Returns true if only machines can have something left to do.
@@ -160,6 +163,12 @@ impl PlaceOutcome {
                 false => format!("once {name} has no rights, rotate {keys} that {name} could have known"),
             });
         }
+        lines.extend(self.service_keys.iter().map(|path| {
+            format!(
+                "NOT ROTATED: services read {path}; when they can change their key, run `keymesh key rotate {path}`, and then \
+                 `keymesh-agent key switch` on their machines"
+            )
+        }));
         lines.extend(known_versions::describe(&self.known_versions, name));
         lines.extend(self.notes.iter().cloned());
         lines.extend(self.error.iter().map(|error| format!("FAILED: {error}")));

@@ -7,6 +7,7 @@
 //! - A denial returns, unless the document shows that enough admins had lifted it. So deny wins in doubt.
 //! - A lift returns as a proposal, and needs the same endorsements again. It names the original denials and their twins.
 //! - An assignment of a key, or a fleet's definition, returns as a proposal, unless it would replace a later one.
+//! - The change to a sealed key returns as a revocation of the plain one, which snapshots contain.
 //! - A destruction returns as a suspension, because only a new decision may erase a key (I11).
 //! - The denials of a removed admin return through those who signed the removal, because this person can sign nothing any more.
 //!   Deactivations return as suspensions, because they may be a thief's, and under another name they could not be undone.
@@ -19,7 +20,7 @@ pub mod proposals;
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, KeyState, KeyStateChange, Verdict};
+use keymesh_wire::body::{Body, KeyState, KeyStateChange, ReplacedAgents, Revocation, Subject, Verdict};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
@@ -105,6 +106,9 @@ impl Journal {
         }
         if matches!(decision.body, Body::SetOwner(_) | Body::SetFleet(_)) {
             return self.set_again(document, decision).into_iter().collect();
+        }
+        if let Body::ReplaceAgents(old) = &decision.body {
+            return revoke_plain_keys(document, decision, old);
         }
         if matches!(decision.body, Body::Halt(_)) {
             return self.halt_again(document, &decision.proposal, now);
@@ -213,6 +217,22 @@ impl Journal {
             && !document.authority().all_admins().contains(&person.principal)
             && !own.chain(frame(document)).any(dismisses)
     }
+}
+
+/// Revokes the replaced agents that have a machine with a ticket again. A member's snapshot gets no key, so its agent stays.
+fn revoke_plain_keys(document: &Document, decision: &Decision, old: &ReplacedAgents) -> Vec<Step> {
+    let is_lost = !document.graph().contains(&decision.proposal.id());
+    let enrolment = document.tenant().filter(|_| is_lost).and_then(|tenant| tenant.enrolment(&old.instance));
+    let holder = enrolment.as_ref().and_then(|enrolment| enrolment.holder());
+    let plain =
+        holder.filter(|claim| claim.facts.fleet().is_none() && old.agents.contains(&claim.agent)).zip(old.successor);
+    let revocation = plain.map(|(claim, successor)| {
+        let reason = format!("a restore has undone its replacement; do not lift this, but run `keymesh agent replace MACHINE --with {successor}`");
+        Body::Revoke(Revocation { subject: Subject::Agent(claim.agent), reason })
+    });
+    // Admins may have lifted it, because the machine never changed its key.
+    let is_new = |body: &Body| statements(document).all(|other| other.body() != Some(body));
+    Vec::from_iter(revocation.filter(is_new).map(|body| Step::SignAt(decision.proposal.time(), body)))
 }
 
 /// Returns the content with which a denial returns, if it can be lifted.

@@ -341,7 +341,6 @@ async fn mariadb_reads_numbered_keys_from_its_own_mount() {
 #[tokio::test]
 async fn mariadb_needs_the_first_version_of_a_key_after_many_rotations() {
     let scene = Scene::new();
-    scene.talk(&[("PUT /v1/mariadb/metadata/1", json!({ "max_versions": 100 }), 204, NONE)]).await;
     for version in 1..=12 {
         let key = json!({ "data": { "data": format!("{version:064x}") }, "options": {} });
         scene.talk(&[("PUT /v1/mariadb/data/1", key, 200, json!({ "data": { "version": version } }))]).await;

@@ -69,6 +69,7 @@ impl Scene {
 #[tokio::test]
 async fn secrets_keep_their_numbers_and_settings() {
     let (from, to) = (Scene::new(), Scene::new());
+    from.put("secret/metadata/a/b%20%3Fc", json!({ "max_versions": 10 })).await;
     from.put_versions("a/b%20%3Fc", 1..=12).await;
     from.put("secret/delete/a/b%20%3Fc", json!({ "versions": [4] })).await;
     from.put("secret/destroy/a/b%20%3Fc", json!({ "versions": [5] })).await;

@@ -102,7 +102,10 @@ fn a_reinstalled_member_needs_a_decision_even_after_a_revocation() {
 fn one_decision_grants_a_loan_and_a_move() {
     let scene = Scene::new(Account::Gcp, "");
     let (first, joins) = (scene.start(1), [scene.join("data.img"), scene.join("copy.img --loan")]);
-    joins.iter().for_each(|join| _ = ok(&first, join));
+    for disk in ["data.img", "copy.img"] {
+        fails(&first, &scene.join(&format!("{disk} --loan")), "never formats");
+        ok(&first, &scene.join(disk));
+    }
     let next = scene.with_copy(2, &first);
     fs::copy(first.dir.join("copy.img"), next.dir.join("copy.img")).expect("a snapshot");
     joins.iter().for_each(|join| fails(&next, join, "keymesh approve"));
