@@ -213,7 +213,7 @@ fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_n
             format!("{activate}; keymesh backup resubmit; keymesh key show late"),
             case("Recover a root").join("\n"),
             // Snapshots have the replaced key.
-            "if keymesh why db-1; then exit 1; fi; keymesh agent replace db-1 --with $next --yes; keymesh why db-1".to_owned(),
+            "if keymesh why db-1 db-1.data; then exit 1; fi; keymesh agent replace db-1 --with $next --yes; keymesh why db-1 db-1.data".to_owned(),
             "keymesh restore r?/invite.json --yes | grep 'everything else that'".to_owned(),
         ]
         .join("\n"),

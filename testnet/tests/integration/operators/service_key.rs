@@ -58,7 +58,9 @@ fn key_length_in_the_manuals_service(fixture: &Fixture) -> Option<String> {
     let mut commands =
         section.lines().filter(|line| line.starts_with("Exec")).filter_map(|line| Some(line.split_once('=')?.1));
     let get = commands.next().expect("the socket's service").replace("payments/app/main", "default/keys/main");
-    let credential = fixture.agent("app").run(get.split(' ').skip(1)).expect("it runs").stdout;
+    let agent = Tool::new(&fixture.0.net.binaries.agent, &fixture.0.net.dir.join("commands.log"));
+    let credential =
+        agent.with(["--config", &fixture.path("app/agent.toml")]).run(get.split(' ').skip(1)).expect("it runs").stdout;
     fs::write(fixture.path("key"), credential).expect("written");
     let script = Vec::from_iter(commands).join(" && ").replace("/usr/local/bin/payments --key-file", "wc -c <");
     let ran = Command::new("sh").args(["-c", &script]).env("CREDENTIALS_DIRECTORY", &fixture.0.net.dir).output();
