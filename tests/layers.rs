@@ -65,7 +65,7 @@ fn dependencies_point_one_way() {
     let direct: BTreeMap<&str, &[&str]> = BTreeMap::from([
         ("kem", &[][..]),
         ("wire", &["kem"]),
-        ("custody", &[]),
+        ("custody", &["kem"]),
         ("manual", &[]),
         ("opening", &["wire", "custody"]),
         ("client", &["wire"]),

@@ -218,7 +218,7 @@ fn mounted_at((major, minor): Number) -> Option<String> {
 }
 
 /// Returns the devices and files that the system swaps to.
-fn swaps() -> Vec<PathBuf> {
+pub(crate) fn swaps() -> Vec<PathBuf> {
     let table = fs::read_to_string("/proc/swaps").unwrap_or_default();
     table.lines().skip(1).filter_map(|line| line.split_whitespace().next()).map(unescape).map(PathBuf::from).collect()
 }

@@ -78,7 +78,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("volume encrypt-root", &["", "--key db-1", "--undo    # before the restart"]),
     ("volume rotate", &["--file /dev/disk/by-id/virtio-data    # after `keymesh key rotate`"]),
     ("volume reencrypt", &["--file /dev/disk/by-id/virtio-data --key-file recovery.txt"]),
-    ("volume recovery", &["--file /dev/disk/by-id/virtio-data --save recovery.txt"]),
+    ("volume recovery", &["--file /dev/disk/by-id/virtio-data --save /run/recovery.txt"]),
     ("volume header store", &["--file /dev/disk/by-id/virtio-data"]),
     ("volume header restore", &["--file /dev/disk/by-id/virtio-data --key db-1"]),
     ("volume header remove", &["--file /dev/disk/by-id/virtio-data"]),

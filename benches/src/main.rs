@@ -136,7 +136,7 @@ enum Command {
         #[arg(long, default_value_t = 1000, value_parser = at_least_one())]
         agents: usize,
     },
-    /// Start new machines of a fleet, each of which enrols and creates its own key
+    /// Start new machines of a fleet, each of which enrols, creates its own key, and later gets it again
     Fleet {
         /// Start this many machines
         #[arg(long, default_value_t = 1000, value_parser = at_least_one())]
@@ -147,6 +147,9 @@ enum Command {
         /// Count the round trips between zones of one machine instead; needs root
         #[arg(long, conflicts_with_all = ["machines", "concurrent"])]
         round_trips: bool,
+        /// Use a tenant without the protection against quantum computers, for comparison
+        #[arg(long, conflicts_with = "round_trips")]
+        without_masks: bool,
     },
     /// Start many agents at once, each with a new connection, proof and release
     Storm {
@@ -352,7 +355,9 @@ fn run(cli: Cli) -> Result<(), BenchError> {
             show(&enrol::measure(&mesh, &tenant, agents)?, json)
         }
         Command::Fleet { round_trips: true, .. } => show(&fleet::round_trips(programs)?, json),
-        Command::Fleet { machines, concurrent, .. } => show(&fleet::measure(programs, machines, concurrent)?, json),
+        Command::Fleet { machines, concurrent, without_masks, .. } => {
+            show(&fleet::measure(programs, machines, concurrent, !without_masks)?, json)
+        }
         Command::Storm { agents, nodes } => {
             storm::check(agents)?;
             let mesh =

@@ -17,7 +17,7 @@ REPOSITORY = Path(__file__).resolve().parents[2]
 PROGRAMS = Path(os.environ.get("KEYMESH_PROGRAMS", REPOSITORY / "target/debug")).resolve()
 ZONES = {"n1": "aws/eu-west-1a", "n2": "gcp/europe-west4-b", "n3": "azure/westeurope-1"}
 HOLDERS = "hanna.holder hugo.holder heidi.holder"
-VALUES = {name: name.encode().ljust(32, b".") for name in ["quorum", "leased", "masked-quorum", "masked-leased"]}
+VALUES = {name: name.encode().ljust(32, b".") for name in ["quorum", "leased", "later-quorum", "later-leased"]}
 
 
 def free_ports(count: int) -> int:
@@ -103,7 +103,7 @@ class Mesh:
         for name in ["hanna", "hugo", "heidi", "safe"]:
             self.run(f"keymesh holder new {name} --out {name}.holder-key")
         eventually(lambda: self.run("keymesh node add n1/invite.json n2/invite.json n3/invite.json"))
-        self.run("keymesh tenant create acme")
+        self.run("keymesh tenant create acme --disposable")
         self.run("keymesh root create --committee", "2 of n1 n2 n3", "--committee", "2 of n3 n2 n1")
         eventually(lambda: self.run(f"keymesh root holders {HOLDERS} --threshold 2"))
         self.run("keymesh namespace create app")
@@ -147,9 +147,7 @@ class Mesh:
         self.store_secrets()
         self.run("keymesh rename app/quorum/quorum interim")
         self.run("keymesh rename app/quorum/interim renamed")
-        self.run("keymesh tenant post-quantum --protect all")
-        eventually(lambda: self.run("keymesh tenant post-quantum"))
-        self.import_keys("masked-")
+        self.import_keys("later-")
         self.run("keymesh machine add db-1 --own-keys app/quorum")
         self.run("keymesh-agent --config db-1/agent.toml join db-1.join --disk db-1/data.img")
 
@@ -165,6 +163,6 @@ class Mesh:
     def replace_root(self) -> None:
         """Moves the leased keyring to a second root, with the holders safe and hugo."""
         old = self.json("keymesh root status")["roots"][0]["root"]
-        self.run("keymesh root replace --to", "2 of n1 n2 n3")
+        self.run("keymesh root replace --same-holders --to", "2 of n1 n2 n3")
         (new,) = {root["root"] for root in self.json("keymesh root status")["roots"]} - {old}
         eventually(lambda: self.run(f"keymesh root holders safe.holder hugo.holder --threshold 2 --root {new}"))

@@ -27,13 +27,13 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     try:
         first_holders = ""
         mesh.fill()
-        eventually(lambda: back_up("new.backup", "--key", "app/leased/masked-leased"))
+        eventually(lambda: back_up("new.backup", "--key", "app/leased/later-leased"))
         (tenant,) = Rescue(mesh.directory / "new.backup").tenants()
         first_holders = f"stm_{tenant.document.of_kind(Kind.NAME_HOLDERS)[0].id.hex()}"
         (mesh.directory / "first-holders").write_text(first_holders)
         mesh.replace_root()
         eventually(
-            lambda: back_up("replaced.backup", "--key", "app/leased/leased", "--key", "app/leased/masked-leased")
+            lambda: back_up("replaced.backup", "--key", "app/leased/leased", "--key", "app/leased/later-leased")
         )
         mesh.back_up_continuously()
         eventually(lambda: Rescue(mesh.directory / "continuous").request("--key", "app/quorum/renamed").succeeded())
@@ -47,15 +47,15 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
     [
         ("app/quorum/renamed", "quorum"),
         ("app/leased/leased", "leased"),
-        ("app/quorum/masked-quorum", "masked-quorum"),
-        ("app/leased/masked-leased", "masked-leased"),
+        ("app/quorum/later-quorum", "later-quorum"),
+        ("app/leased/later-leased", "later-leased"),
     ],
 )
 def test_keys(directory: Path, path: str, name: str) -> None:
     rescue = Rescue(directory / "new.backup")
     seen = rescue.ask("--key", path)
     assert f"created as {path.replace('renamed', 'quorum')}\n" in seen
-    assert ("ALL SET SECRETS" in seen) == name.startswith("masked")
+    assert "ALL SET SECRETS" in seen
     assert rescue.value("--key", path) == VALUES[name]
 
 
@@ -86,7 +86,7 @@ def test_vault_secrets(directory: Path) -> None:
     assert "restore the mesh" in rescue.open("--secret", "transit/transit/orders").failed()
 
 
-@pytest.mark.parametrize("name", ["leased", "masked-leased"])
+@pytest.mark.parametrize("name", ["leased", "later-leased"])
 def test_holders_of_a_new_root_open_a_copied_generation(directory: Path, name: str) -> None:
     rescue, holders = Rescue(directory / "replaced.backup"), ["safe", "hugo"]
     rescue.ask("--key", f"app/leased/{name}", "--without", (directory / "first-holders").read_text(), holders=holders)
@@ -96,10 +96,10 @@ def test_holders_of_a_new_root_open_a_copied_generation(directory: Path, name: s
 def test_continuous_backup_with_a_damaged_segment(directory: Path) -> None:
     (directory / "continuous/00000007-0123456789abcdef").write_bytes(b"keymesh segment\n")
     rescue = Rescue(directory / "continuous")
-    assert "skipping" in rescue.request("--key", "app/quorum/masked-quorum").succeeded()
+    assert "skipping" in rescue.request("--key", "app/quorum/later-quorum").succeeded()
     for holder in ["hanna", "hugo"]:
         rescue.answer(holder).succeeded()
-    assert rescue.value("--key", "app/quorum/masked-quorum") == VALUES["masked-quorum"]
+    assert rescue.value("--key", "app/quorum/later-quorum") == VALUES["later-quorum"]
 
     other = Rescue(directory / "continuous")
     other.source[-1] = other.key_file("hanna")
@@ -116,5 +116,5 @@ def test_key_whose_ancestors_are_missing(directory: Path, monkeypatch: pytest.Mo
 
     monkeypatch.setattr(segments, "_open", open_with_gap)
     rescue = Rescue(directory / "continuous")
-    rescue.ask("--key", "app/quorum/masked-quorum")
-    assert rescue.value("--key", "app/quorum/masked-quorum") == VALUES["masked-quorum"]
+    rescue.ask("--key", "app/quorum/later-quorum")
+    assert rescue.value("--key", "app/quorum/later-quorum") == VALUES["later-quorum"]

@@ -136,6 +136,7 @@ kinds! { Body, STATEMENTS, statement,
     ReportNeed by "nodes, after disk_act, want_unused_key" is Rare,
     ReportUse by "nodes, after use_key, lend_disk" is Rare,
     WaiveProof by "waive_proof" is Rare,
+    WaiveBackup by "change_settings" is Rare,
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

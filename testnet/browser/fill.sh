@@ -41,7 +41,7 @@ request() {
 }
 
 for name in ann bob cleo lea ci; do keymesh person new "$name" --out "people/$name.key"; done
-keymesh tenant create example-bank --admin ann=people/ann.key --endorsements 1 \
+keymesh tenant create example-bank --disposable --admin ann=people/ann.key --endorsements 1 \
     --zones aws/eu-west-1a gcp/europe-west4-b azure/westeurope-1 --as people/ann.key
 keymesh context set --key people/ann.key --default-tenant example-bank
 keymesh root create --committee "3 of aws-1 aws-2 gcp-1 gcp-2 azure-1"

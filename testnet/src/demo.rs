@@ -2,7 +2,7 @@
 //! was audited.
 //!
 //! Each step checks what it shows. An observation that contradicts a promise fails the step and ends the demo. The
-//! steps name the invariants that they show (I1 to I10). Where a lease must expire, the demo uses a lease of a few
+//! steps name the invariants that they show (I1 to I11). Where a lease must expire, the demo uses a lease of a few
 //! seconds, as the step mentions.
 
 mod audit;
@@ -146,6 +146,7 @@ pub const FULL_DEMO: &[Step<DemoState>] = &[
     begin::PEERS,
     begin::TENANT,
     begin::ROOT,
+    begin::HOLDERS,
     begin::TRUST_REPORT,
     keys::KEYRINGS,
     keys::POLICY,
@@ -178,6 +179,7 @@ pub const SHORT_DEMO: &[Step<DemoState>] = &[
     begin::PEERS,
     begin::TENANT,
     begin::ROOT,
+    begin::HOLDERS,
     begin::TRUST_REPORT,
     keys::KEYRINGS,
     keys::POLICY,

@@ -158,7 +158,7 @@ impl Testnet {
     }
 
     /// Waits until the disks of these nodes contain only the slots that they need after `epoch` is complete: on
-    /// custodians the share of that epoch, on other nodes nothing.
+    /// custodians the share of that epoch and set secrets, on other nodes nothing.
     ///
     /// # Errors
     /// [`TestnetError::Waited`] with the existing slots.
@@ -166,9 +166,10 @@ impl Testnet {
         self.wait("the erasure of old shares and one-time keys", TIMEOUT, || {
             for index in nodes {
                 let node = &self.nodes[*index];
-                let epochs: Vec<Option<u32>> =
-                    node.slots()?.iter().map(|slot| slot.share().map(|_| slot.epoch())).collect();
-                let wanted = if custodians.contains(&node.place.name) { vec![Some(epoch)] } else { Vec::new() };
+                let (mut slots, is_custodian) = (node.slots()?, custodians.contains(&node.place.name));
+                slots.retain(|slot| !is_custodian || !matches!(slot, Slot::Sets(_)));
+                let epochs = Vec::from_iter(slots.iter().map(|slot| slot.share().map(|_| slot.epoch())));
+                let wanted = if is_custodian { vec![Some(epoch)] } else { Vec::new() };
                 if epochs != wanted {
                     return Ok(Err(format!("{} has {:?}", node.place.name, node.slots()?)));
                 }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_client::system::{random_bytes, randomness, wall};
+use keymesh_opening::Authors;
 use keymesh_wire::api::{Submit, Submitted};
-use keymesh_wire::body::{Body, CustodyClass, NewKey, NewKeyring, WrappedVersion, key_id, keyring_id};
+use keymesh_wire::body::{Body, CustodyClass, Generation, NewKey, NewKeyring, WrappedVersion, key_id, keyring_id};
 use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, KeyringId, Nonce, StatementId, TenantId, VersionId};
 use keymesh_wire::label::VersionLabel;
 use keymesh_wire::limits;
-use keymesh_wire::sealing::{SealingPublic, seal_to};
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::Suite;
@@ -28,12 +27,11 @@ impl Testnet {
     /// # Errors
     /// [`TestnetError::Waited`] if no request is accepted within [`TIMEOUT`].
     pub fn create_keys(&self, tenant: &Tenant, keyring: &str, count: usize) -> Result<Vec<KeyId>, TestnetError> {
-        let admin = keyfile::load(&self.key_of(tenant.admins[0]), KeyKind::Person)
-            .map_err(|error| TestnetError::Unexpected(format!("cannot read an admin's key file: {error}")))?;
+        let (admin, authors) = (self.identity_of(tenant.admins[0])?, Authors::default());
         let (keyring, tenant_id): (KeyringId, TenantId) = (parsed(keyring)?, parsed(&tenant.id)?);
         let (mesh, document) = (self.status(0)?.mesh, DocumentId::from(tenant_id));
         let statements = self.statements(tenant)?;
-        let public = first_public(document, keyring, &statements)
+        let first = first_generation(document, keyring, &statements)
             .ok_or_else(|| TestnetError::Unexpected(format!("{keyring} is not a leased keyring")))?;
         let mut heads = heads(&statements);
         let (mut keys, mut made) = (Vec::new(), 0);
@@ -46,17 +44,18 @@ impl Testnet {
                 let (suite, tenant, generation) = (Suite::V1, tenant_id, 1);
                 let label = VersionLabel { suite, mesh, tenant, keyring, generation, key, version };
                 let secret = Secret32::random(&mut randomness());
-                let sealed = seal_to(&public, &label.bytes(), &[], secret.expose_secret(), &mut randomness());
-                let ciphertext = BlobHash::of(&sealed);
-                let version =
-                    WrappedVersion { version, generation, ciphertext, opened: None, origin: None, envelope: None };
+                let sealed = authors.version(&first, &label.bytes(), secret.expose_secret(), wall(), &mut randomness());
+                let sealed = sealed.map_err(|error| TestnetError::Unexpected(format!("cannot seal a key: {error}")))?;
+                let (ciphertext, envelope) = (BlobHash::of(&sealed.ciphertext), sealed.named_envelope());
+                let version = WrappedVersion { version, generation, ciphertext, opened: None, origin: None, envelope };
                 let body =
                     Body::CreateKey(NewKey { nonce, keyring, name: format!("volume-{made}"), version, owner: None });
                 let statement = CheckedStatement::sign(&body, Some(document), heads, wall(), &admin)
                     .map_err(|error| TestnetError::Unexpected(format!("cannot create a key: {error}")))?;
                 heads = vec![statement.id()];
                 request.statements.push(statement.bytes().to_vec());
-                request.blobs.push(sealed);
+                // One envelope serves all of them.
+                request.blobs.extend(sealed.into_blobs().take(if request.blobs.is_empty() { 2 } else { 1 }));
                 keys.push(key);
                 made += 1;
             }
@@ -70,17 +69,16 @@ impl Testnet {
     }
 }
 
-/// Returns the public key of a leased keyring's first generation.
-fn first_public(document: DocumentId, keyring: KeyringId, statements: &[CheckedStatement]) -> Option<SealingPublic> {
-    let public = statements.iter().find_map(|statement| match statement.body()? {
+/// Returns a leased keyring's first generation.
+fn first_generation(document: DocumentId, keyring: KeyringId, statements: &[CheckedStatement]) -> Option<Generation> {
+    statements.iter().find_map(|statement| match statement.body()? {
         Body::CreateKeyring(NewKeyring { nonce, class: CustodyClass::Leased { generation, .. }, .. })
             if keyring_id(&document, &statement.author(), nonce) == keyring =>
         {
-            Some(generation.public)
+            Some(generation.clone())
         }
         _ => None,
-    });
-    SealingPublic::from_bytes(public?).ok()
+    })
 }
 
 /// Returns statements that no other one follows, as parents for the next one.

@@ -42,7 +42,7 @@ pub fn forbid_default_addresses() -> Result<(), TestnetError> {
     let program = env::current_exe().map_err(TestnetError::io("find", "this program"))?;
     let error = Command::new(&program)
         .args(env::args_os().skip(1))
-        .envs([(NO_DEFAULT_ADDRESSES, "1"), (WITHOUT_TPM, "1")])
+        .envs([(NO_DEFAULT_ADDRESSES, "1"), (WITHOUT_TPM, "1"), ("KEYMESH_ALLOW_SWAP", "1")])
         .exec();
     Err(TestnetError::io("restart", &program)(error))
 }

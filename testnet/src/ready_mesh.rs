@@ -12,7 +12,7 @@ use crate::binaries::Binaries;
 use crate::error::TestnetError;
 use crate::instance::{AwsMachine, Instance};
 use crate::scenario::scenario_mesh::root_line;
-use crate::setup::Tenant;
+use crate::setup::{DISPOSABLE, Tenant};
 use crate::testnet::{TIMEOUT, Testnet, parsed};
 use crate::topology::{THREE_CLOUDS, THREE_NODES, THREE_NODES_AND_ONE};
 
@@ -86,7 +86,8 @@ impl ReadyMesh {
         net.begin(&["founder"])?;
         let mut zones: Vec<&str> = net.nodes.iter().map(|node| node.place.zone).collect();
         zones.dedup();
-        let tenant = net.create_tenant_with_own("acme", &["admin"], &zones, own)?;
+        let options = own.iter().map(|node| format!("--own={node}")).chain([DISPOSABLE.to_owned()]);
+        let tenant = net.create_tenant_with("acme", &["admin"], &zones, &Vec::from_iter(options))?;
         if let Some(provider) = accepted {
             net.run_as_admin(&tenant, &["root", "accept-provider", provider])?;
         }

@@ -4,10 +4,13 @@ use std::fs;
 use std::time::Duration;
 
 use keymesh_client::keyfile::{self, KeyKind};
-use keymesh_wire::api::DocumentStatements;
-use keymesh_wire::body::Body;
-use keymesh_wire::ids::{DocumentId, RootId, TenantId};
+use keymesh_client::system::{random_bytes, wall};
+use keymesh_wire::api::{DocumentStatements, Submit, Submitted};
+use keymesh_wire::body::{Body, NodeCard, Person, Placement, TenantGenesis};
+use keymesh_wire::ids::{DocumentId, Nonce, RootId, TenantId};
+use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::suite::Level;
 use serde_json::Value;
 
 use crate::error::TestnetError;
@@ -22,6 +25,9 @@ pub struct Tenant {
     /// Its admins. The first one runs commands, the others endorse.
     pub admins: Vec<&'static str>,
 }
+
+/// The option for tenants whose tests are not about backups.
+pub(crate) const DISPOSABLE: &str = "--disposable";
 
 const POLICY: &str = "\
 permit (principal, action == Action::\"release\", resource)
@@ -67,18 +73,18 @@ impl Testnet {
         admins: &[&'static str],
         zones: &[&str],
     ) -> Result<Tenant, TestnetError> {
-        self.create_tenant_with_own(name, admins, zones, &[])
+        self.create_tenant_with(name, admins, zones, &[DISPOSABLE.to_owned()])
     }
 
-    /// Like [`Testnet::create_tenant`], and declares that the hardware of the nodes `own` belongs to the tenant.
-    pub(crate) fn create_tenant_with_own(
+    /// Like [`Testnet::create_tenant`], with only these further options.
+    pub(crate) fn create_tenant_with(
         &self,
         name: &'static str,
         admins: &[&'static str],
         zones: &[&str],
-        own: &[&str],
+        options: &[String],
     ) -> Result<Tenant, TestnetError> {
-        let mut line: Vec<String> = ["tenant", "create", name].map(str::to_owned).into();
+        let mut line = [&["tenant", "create", name].map(str::to_owned), options].concat();
         for admin in admins {
             self.new_person(admin)?;
             line.push(format!("--admin={admin}={}", self.key_of(admin).display()));
@@ -86,9 +92,51 @@ impl Testnet {
         line.push(format!("--endorsements={}", admins.len()));
         line.push("--zones".to_owned());
         line.extend(zones.iter().map(|zone| (*zone).to_owned()));
-        line.extend(own.iter().map(|node| format!("--own={node}")));
         let id = self.cli_as(admins[0]).json(&line)?.text("/tenant")?;
         Ok(Tenant { name, id, admins: admins.to_vec() })
+    }
+
+    /// Creates a tenant on all nodes that has no masks, as 0.5.0 did at level 6. No command does that any more.
+    pub fn create_tenant_without_masks(
+        &self,
+        name: &'static str,
+        admins: &[&'static str],
+        level: Level,
+    ) -> Result<Tenant, TestnetError> {
+        let members = self.members()?;
+        let person = |name: &&str| Ok(Person { principal: parsed(&self.new_person(name)?)?, name: (*name).to_owned() });
+        let place = |card: &NodeCard| {
+            let NodeCard { node, sealing, zone, provider, .. } = card.clone();
+            Placement { node, sealing, zone, provider, lessee: true, own: false }
+        };
+        let genesis = TenantGenesis {
+            mesh: members.mesh(),
+            name: name.to_owned(),
+            admins: admins.iter().map(person).collect::<Result<_, TestnetError>>()?,
+            endorsements: admins.len() as u8,
+            nodes: members.nodes().map(place).collect(),
+            salt: Nonce::from_bytes(random_bytes()),
+        };
+        let disposable = (level > Level(6)).then_some(Body::RequireBackup(None));
+        let (founder, mut signed) = (self.identity_of(admins[0])?, Vec::<CheckedStatement>::new());
+        for body in [Body::TenantGenesis(genesis), Body::AdoptLevel(level)].into_iter().chain(disposable) {
+            let (document, parent) = (signed.first().map(CheckedStatement::document), signed.last());
+            let next =
+                CheckedStatement::sign(&body, document, Vec::from_iter(parent.map(|one| one.id())), wall(), &founder);
+            signed.push(next.map_err(|error| TestnetError::Unexpected(error.to_string()))?);
+        }
+        let submit =
+            Submit { statements: signed.iter().map(|one| one.bytes().to_vec()).collect(), ..Submit::default() };
+        for node in &self.nodes {
+            let _: Submitted = node.client()?.post_json("/v1/statements", &submit)?;
+        }
+        Ok(Tenant { name, id: TenantId::from(signed[0].id()).to_string(), admins: admins.to_vec() })
+    }
+
+    /// Reads a person's key from its file.
+    pub(crate) fn identity_of(&self, name: &str) -> Result<Identity, TestnetError> {
+        let error = |error| TestnetError::Unexpected(format!("cannot read the key file of {name}: {error}"));
+        keyfile::load(&self.key_of(name), KeyKind::Person).map_err(error)
     }
 
     /// Runs a command as the tenant's first admin.
@@ -168,8 +216,7 @@ impl Testnet {
     pub fn statements(&self, tenant: &Tenant) -> Result<Vec<CheckedStatement>, TestnetError> {
         let id: TenantId = parsed(&tenant.id)?;
         let path = format!("/v1/documents/{}", DocumentId::from(id));
-        let admin = keyfile::load(&self.key_of(tenant.admins[0]), KeyKind::Person)
-            .map_err(|error| TestnetError::Unexpected(format!("cannot read an admin's key file: {error}")))?;
+        let admin = self.identity_of(tenant.admins[0])?;
         let mut last = None;
         for node in &self.nodes {
             let asked = node.client().and_then(|client| client.open_session(&admin, id)?.get_json(&path));

@@ -134,6 +134,7 @@ pub fn run(common: &Common, join: Join) -> CommandResult {
     if join.no_block {
         return declare::declare(common, &declared, &source.content, None);
     }
+    declare::check_files(common, &declared)?;
     let report = declare::declare(common, &declared, &source.content, Some(complete()?))?;
     declare::await_mount(common, &declared, report)
 }

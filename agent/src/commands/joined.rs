@@ -114,18 +114,18 @@ impl Joined {
         let found = (1..=limits::OWN_KEYS).zip(&self.disks).find(|(_, known)| **known == disk);
         found.map(|(number, _)| number).ok_or_else(|| {
             let text = format!(
-                "this machine has used its {} keys for other disks; share one with `keymesh-agent volume format --key KEY`",
-                limits::OWN_KEYS
+                "this machine can create no further key, and volumes never share one; replace it. The limit is {}, or {} until \
+                 admins run `keymesh tenant upgrade`",
+                limits::OWN_KEYS,
+                limits::OWN_KEYS_AT_LEVEL_6
             );
             Failure::new(Status::Refused, text)
         })
     }
 
-    /// Leaves a disk's key to its earlier volume, so that the next one gets another key. Returns false if no number is left.
-    pub fn abandon_key(&mut self, disk: &str) -> bool {
-        let has_room = self.disks.len() < limits::OWN_KEYS.into();
-        self.disks.iter_mut().filter(|known| has_room && *known == disk).for_each(String::clear);
-        has_room
+    /// Leaves a disk's key to its earlier volume, so that the next one gets another key.
+    pub fn abandon_key(&mut self, disk: &str) {
+        self.disks.iter_mut().filter(|known| *known == disk).for_each(String::clear);
     }
 
     /// Leaves a number from [`Joined::reserve_number`] unused, so that its disk gets the next one.
@@ -152,17 +152,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_of_eight_disks_keeps_its_number() {
+    fn each_disk_keeps_its_number() {
         let mut joined = Joined::default();
         let mut reserve = |disk: u8| joined.reserve_number(&format!("/dev/vd{disk}")).ok();
-        assert!((1..=8).all(|disk| reserve(disk) == Some(disk)));
-        assert_eq!((reserve(9), reserve(3)), (None, Some(3)));
+        assert!((1..=64).all(|disk| reserve(disk) == Some(disk)));
+        assert_eq!((reserve(65), reserve(3)), (None, Some(3)));
     }
 
     #[test]
     fn each_new_volume_gets_the_next_key_until_none_is_left() {
         let mut joined = Joined::default();
-        let all: Vec<_> = (0..9).map(|_| (joined.abandon_key("sdf"), joined.reserve_number("sdf").ok())).collect();
-        assert_eq!(all[6..], [(true, Some(7)), (true, Some(8)), (false, Some(8))]);
+        let mut next = || {
+            joined.abandon_key("sdf");
+            joined.reserve_number("sdf").ok()
+        };
+        assert!((1..=64).all(|number| next() == Some(number)));
+        assert_eq!(next(), None, "no volume gets the key of another one");
     }
 }

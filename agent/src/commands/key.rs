@@ -14,6 +14,7 @@ use keymesh_client::data_key::DataKey;
 use keymesh_client::system;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::reason::Reason;
+use keymesh_wire::receipt::NewUse;
 use keymesh_wire::request::Receipt;
 use keymesh_wire::right::MIN_GRACE;
 use keymesh_wire::time::Millis;
@@ -187,7 +188,8 @@ fn load(common: &Common, service: &ServiceKey, place: &LoadedKey, limit: Millis)
 fn switch(common: &Common, wanted: &WantedKey) -> CommandResult {
     let mut settings = Settings::read(common)?;
     let key = settings.config.key(&wanted.key)?;
-    let (kept, got) = (KeptVersion::of(&settings.identity_path(), key), read(&mut settings, key, wanted)?);
+    let (kept, got) =
+        (KeptVersion::of(&settings.identity_path(), key), read(&mut settings, key, wanted, Some(NewUse::Service))?);
     let (previous, version) = (kept.read().ok().flatten(), got.version());
     kept.write(version)?;
     let text = match previous.filter(|previous| *previous != version) {
@@ -272,14 +274,14 @@ pub(super) fn get_opening(
 fn read_kept(settings: &mut Settings, key: KeyId, service: &ServiceKey) -> Result<CheckedKey<Reading>, Failure> {
     let ServiceKey { wanted, newest } = service;
     if *newest || wanted.key_version.is_some() {
-        return read(settings, key, wanted);
+        return read(settings, key, wanted, Some(NewUse::Service));
     }
     let kept = KeptVersion::of(&settings.identity_path(), key);
     let Some(version) = kept.read()? else {
-        let got = read(settings, key, wanted)?;
+        let got = read(settings, key, wanted, Some(NewUse::Service))?;
         return kept.write(got.version()).map(|()| got);
     };
-    read(settings, key, &WantedKey { key_version: Some(version), ..wanted.clone() }).map_err(|mut failure| {
+    read(settings, key, &WantedKey { key_version: Some(version), ..wanted.clone() }, None).map_err(|mut failure| {
         if failure.status == Status::Refused && failure.reason.is_none_or(|reason| reason == Reason::NoVersion) {
             failure.text += &format!(
                 "\nThis machine keeps the version {version}; if that has ended, see `keymesh-agent key switch`"
@@ -289,9 +291,16 @@ fn read_kept(settings: &mut Settings, key: KeyId, service: &ServiceKey) -> Resul
     })
 }
 
-/// Gets a key for another program.
-fn read(settings: &mut Settings, key: KeyId, wanted: &WantedKey) -> Result<CheckedKey<Reading>, Failure> {
-    let receipt = history(settings).and_then(|history| history.write_next_of_key(key)).unwrap_or_default();
+/// Gets a key for another program. A version that is `new` to it has to be in a backup.
+fn read(
+    settings: &mut Settings,
+    key: KeyId,
+    wanted: &WantedKey,
+    new: Option<NewUse>,
+) -> Result<CheckedKey<Reading>, Failure> {
+    let receipt = history(settings).and_then(|history| history.write_next_of_key(key, new));
+    let marked = || Some(Receipt::default().for_new_use(new?, system::random_bytes(), &[]));
+    let receipt = receipt.or_else(marked).unwrap_or_default();
     let wanted = &WantedKey { receipt, ..wanted.clone() };
     as_member(settings, |settings| {
         let (agent, request) = prepare(settings, key, wanted)?;

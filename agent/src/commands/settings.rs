@@ -19,7 +19,6 @@ use keymesh_client::pins::Pins;
 use keymesh_wire::body::EvidenceKind;
 use keymesh_wire::evidence::{Challenge, Piece};
 use keymesh_wire::ids::{MeshId, TenantId};
-use keymesh_wire::reason::Reason;
 use keymesh_wire::sign::Identity;
 
 use super::failure::{Failure, Status};
@@ -234,8 +233,8 @@ impl Settings {
     }
 }
 
-fn show_backup_wait() {
-    print_stderr(&format!("waiting without a time limit: {}", Reason::AwaitsBackup.describe()));
+fn show_backup_wait(cause: &ClientError) {
+    print_stderr(&format!("waiting without a time limit: {cause}"));
 }
 
 fn show_delay(failure: Option<&ClientError>, left: Duration) {

@@ -183,7 +183,7 @@ mod tests {
         metadata.write(&volume, &json).expect("written");
         assert_eq!(stage(), Some(Reencryption::Rewritten));
         let slot = cryptsetup.slot_of(&volume, &key, Some(0));
-        assert!(slot.is_ok(), "it opens meanwhile: {slot:?}");
+        assert!(slot.is_ok(), "it opens during the reencryption: {slot:?}");
 
         cryptsetup.finish_reencryption(&volume, None, &key).expect("ended");
         assert!(fs::read(&volume).expect("a volume")[16 << 20..].iter().all(|byte| *byte == 0), "the data has changed");

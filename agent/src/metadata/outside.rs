@@ -4,10 +4,9 @@
 use std::net::SocketAddr;
 use std::{env, io};
 
-use super::DEFAULT;
+pub use keymesh_client::system::NO_DEFAULT_ADDRESSES;
 
-/// If this environment variable is set, the agent connects to none of these addresses.
-pub const NO_DEFAULT_ADDRESSES: &str = "KEYMESH_NO_DEFAULT_ADDRESSES";
+use super::DEFAULT;
 
 /// The rule for default addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

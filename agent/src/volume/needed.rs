@@ -141,6 +141,15 @@ impl Machine {
         Ok(device.is_some_and(|device| held.iter().any(|on| self.below(on).contains(&device))))
     }
 
+    /// Returns true if a new file at `path` would be on the system's disk, and that is not encrypted.
+    pub fn would_expose(&self, path: &Path) -> bool {
+        let root = self.holding(Path::new("/")).unwrap_or_default();
+        let is_encrypted =
+            |name: &String| self.attribute(name, "dm/uuid").is_some_and(|uuid| uuid.starts_with("CRYPT-"));
+        let stores = |name: &String| self.would_store(&Path::new("/dev").join(name), path).unwrap_or_default();
+        root.iter().any(|name| stores(name) && !self.below(name).iter().any(is_encrypted))
+    }
+
     /// Returns the type and the mount point of the file system on an open volume, if it is mounted.
     pub fn mounted(&self, mapping: &Mapping) -> Option<(String, PathBuf)> {
         let device = Some(&mapping.kernel);

@@ -20,6 +20,7 @@ use keymesh_access::process_key::ProcessKey;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::system;
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::receipt::NewUse;
 use keymesh_wire::request::Receipt;
 use serde_json::{Value, json};
 
@@ -63,16 +64,20 @@ impl History {
 
     /// Stores the next receipt of a volume that `key` has opened here, and returns it. So an outdated copy of this machine is also
     /// detected if it asks for the key alone. Returns `None` if there is no such volume, or the receipt cannot be stored.
-    pub fn write_next_of_key(&self, key: KeyId) -> Option<Receipt> {
+    pub fn write_next_of_key(&self, key: KeyId, new: Option<NewUse>) -> Option<Receipt> {
         let uuid = fs::read_to_string(self.folder.as_ref()?.join(key.to_string())).ok()?;
         self.file(&uuid)?;
+        let mark = |receipt: Receipt| match new {
+            Some(new) => receipt.for_new_use(new, system::random_bytes(), &ProcessKey::current().public()),
+            None => receipt,
+        };
         // An initramfs has only the header, which therefore must not fall behind.
         let open = self.machine.open_devices().into_iter().find(|(id, _)| *id == uuid).map(|(_, device)| device);
         if let Some(device) = open.or_else(|| Path::new("/dev/disk/by-uuid").join(&uuid).canonicalize().ok()) {
-            return self.write_next(&device);
+            return self.write(&device, mark);
         }
         let _lock = patiently(|| Lock::of_receipts(&uuid)).ok()??;
-        let receipt = successor(Some(&self.stored(&uuid)?), &uuid);
+        let receipt = mark(successor(Some(&self.stored(&uuid)?), &uuid));
         self.keep(&uuid, &receipt).ok().map(|()| receipt)
     }
 

@@ -72,10 +72,10 @@ impl Agent {
         Self { progress: Progress { on_delay, ..self.progress }, ..self }
     }
 
-    /// Lets requests for new key slots wait without a time limit for a required backup. `announce` tells the user.
+    /// Lets requests wait without a time limit for a required backup. `announce` tells the user each cause.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_backup_wait(self, announce: Option<fn()>) -> Self {
+    pub fn with_backup_wait(self, announce: Option<fn(&ClientError)>) -> Self {
         Self { progress: Progress { on_backup_wait: announce, ..self.progress }, ..self }
     }
 

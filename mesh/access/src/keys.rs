@@ -27,7 +27,8 @@ use keymesh_wire::error::Code;
 use keymesh_wire::ids::{RequestId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::reason::Reason;
-use keymesh_wire::receipt::SignedReceipt;
+use keymesh_wire::receipt::{NewUse, SignedReceipt};
+use keymesh_wire::request::Receipt;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 use serde::{Deserialize, Serialize};
@@ -106,7 +107,8 @@ impl ReleasedKey {
 
 impl Agent {
     /// Gets a key for this purpose, so that no single node can invent it (I12). If its `class` is neither given nor known,
-    /// tries both. With a root in the request, the key is a quorum key under exactly this root.
+    /// tries both. With a root in the request, the key is a quorum key under exactly this root. For [`Reading`], the newest
+    /// version is released only once it is in a backup (I11).
     ///
     /// # Errors
     /// [`NodePoolError`]; that of the first class if both are refused.
@@ -117,6 +119,11 @@ impl Agent {
         purpose: P,
         known: &Known,
     ) -> Result<CheckedKey<P::Mark>, NodePoolError> {
+        let is_new = matches!(purpose.check(), Check::Reading)
+            && wanted.version.is_none()
+            && wanted.receipt == Receipt::default();
+        let marked = is_new.then(|| Receipt::default().for_new_use(NewUse::Service, self.platform.random_bytes(), &[]));
+        let wanted = &KeyRequest { receipt: marked.unwrap_or_else(|| wanted.receipt.clone()), ..wanted.clone() };
         let request = CheckedRequest { agent: self, wanted, check: purpose.check(), known };
         let (got, basis) =
             match (class.or(wanted.root.map(|_| Class::Quorum)).or(known.class(&wanted.key)), request.check) {
@@ -265,7 +272,7 @@ fn leased(agent: Agent, wanted: &KeyRequest) -> impl Fn(Client) -> Result<Releas
 /// Returns the exchange with one node that forwards the request to the custodians.
 pub(crate) fn quorum(agent: Agent, mut wanted: KeyRequest) -> impl Fn(Client) -> Result<ReleasedKey, ClientError> {
     let Agent { platform, identity, process, contacts, .. } = agent;
-    if wanted.receipt.counter.is_none() && !wanted.receipt.is_for_new_slot() {
+    if wanted.receipt.counter.is_none() && wanted.receipt.new_use().is_none() {
         // A request that is signed again gets another id, but uses an approval only once.
         wanted.receipt.boot = Some(HEXLOWER.encode(&platform.random_bytes::<16>()));
     }

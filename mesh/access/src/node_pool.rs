@@ -35,6 +35,7 @@
 //!
 //! A request may reach several nodes, so the caller must give it one request id.
 
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
@@ -72,6 +73,8 @@ const ROUNDS_TO_AGREE: u32 = 3;
 
 /// Time after which the caller learns that a request is still being repeated.
 const QUIET: Duration = Duration::from_secs(2);
+/// Maximum number of causes that a wait for a backup shows.
+const MAX_CAUSES: usize = 8;
 
 /// A function that shows why a request is delayed, if that is known, and for how much longer it is repeated.
 pub type OnDelay = fn(Option<&ClientError>, Duration);
@@ -81,7 +84,7 @@ pub type OnDelay = fn(Option<&ClientError>, Duration);
 pub(crate) struct Progress {
     pub on_delay: Option<OnDelay>,
     /// If this is present, a request waits without a time limit for a backup that its tenant requires.
-    pub on_backup_wait: Option<fn()>,
+    pub on_backup_wait: Option<fn(&ClientError)>,
 }
 
 /// Time limits.
@@ -342,7 +345,7 @@ impl NodePool {
             return Err(NodePoolError::NoAddresses);
         }
         let started = platform.instant();
-        let (mut deadline, mut is_patient) = (started + self.times.total, false);
+        let (mut deadline, mut causes) = (started + self.times.total, BTreeSet::new());
         let ask = Arc::new(ask);
         let mut failures = Vec::new();
         let mut unresolved =
@@ -371,13 +374,13 @@ impl NodePool {
                 return Ok(Answered { value, address, failures });
             }
             let now = platform.instant();
-            let names_backup = failures.iter().any(|failure| failure.cause() == Some(Reason::AwaitsBackup));
-            if let Some(show) = progress.on_backup_wait.take_if(|_| names_backup) {
-                (is_patient, progress.on_delay) = (true, None);
-                show();
-            }
-            if is_patient && names_backup {
-                deadline = now + self.times.total.max(Times::default().total);
+            let waits = failures.iter().filter(|failure| failure.cause() == Some(Reason::AwaitsBackup));
+            for (show, wait) in progress.on_backup_wait.into_iter().cycle().zip(waits) {
+                (deadline, progress.on_delay) = (now + self.times.total.max(Times::default().total), None);
+                let ClientError::Wire { source, .. } = wait else { continue };
+                if now >= started + QUIET && causes.len() < MAX_CAUSES && causes.insert(source.message.clone()) {
+                    show(wait);
+                }
             }
             let next = (now + pauses.next(random_fraction(platform))).max(addresses.first_back(now).unwrap_or(now));
             let is_final =

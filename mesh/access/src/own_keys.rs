@@ -13,6 +13,7 @@
 //! and no state to resume. The set keys are not in the join file, so that a launch template survives a reshare.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -245,21 +246,31 @@ impl Agent {
         let (release, generated) = (keys::quorum(self.clone(), wanted), DataKey::new(secret));
         let signed = CachedRequest::on(platform.clone(), SIGNED_LIFE);
         let awaiting_backup = Mutex::new(BTreeSet::new());
+        // The version's date is fixed once a custodian may have voted for it. A node that waits for its backup asks for no votes.
+        let (date, is_date_fixed) = (Mutex::new(request.generated), AtomicBool::new(false));
+        let was_delayed = AtomicBool::new(false);
         let exchange = move |mut client: Client| {
-            let address = client.address();
+            let (address, date) = (client.address(), || date.lock().unwrap_or_else(PoisonError::into_inner));
             let body = signed.get(|| {
-                let (id, issued) =
-                    (RequestId::from_bytes(platform.random_bytes()), platform.wall().max(request.generated));
-                let signed = Verified::sign(VersionRequest { request: id, issued, ..request.clone() }, &identity);
+                if was_delayed.load(Ordering::SeqCst) && !is_date_fixed.load(Ordering::SeqCst) {
+                    *date() = platform.wall().max(request.generated);
+                }
+                let (id, generated) = (RequestId::from_bytes(platform.random_bytes()), *date());
+                let issued = platform.wall().max(generated);
+                let signed =
+                    Verified::sign(VersionRequest { request: id, issued, generated, ..request.clone() }, &identity);
                 let quote = identity.quote(&Challenge::of_request(&signed));
                 quote.map(|quote| AddOwnVersion { request: signed.bytes().to_vec(), quote })
             });
             let body = (*body).as_ref().map_err(|source| ClientError::NoQuote { address, source: source.clone() })?;
             // A wait for the backup must not use up the limit of enrolments. It can also last longer than custodians accept a version.
-            let is_old = platform.wall() > request.generated.plus(Millis(limits::OWN_VERSION_AGE_MS / 2));
+            let is_old = platform.wall() > date().plus(Millis(limits::OWN_VERSION_AGE_MS / 2));
             let waiting = || awaiting_backup.lock().unwrap_or_else(PoisonError::into_inner);
             if !waiting().remove(&address) && !is_old {
-                let _: OwnVersionAdded = client.post_json("/v1/own-keys", body)?;
+                let added: Result<OwnVersionAdded, _> = client.post_json("/v1/own-keys", body);
+                let is_delayed = added.as_ref().is_err_and(|error| error.cause() == Some(Reason::AwaitsBackup));
+                if is_delayed { &was_delayed } else { &is_date_fixed }.store(true, Ordering::SeqCst);
+                added?;
             }
             let note_wait = |error: &ClientError| {
                 waiting().extend((error.cause() == Some(Reason::AwaitsBackup)).then_some(address))

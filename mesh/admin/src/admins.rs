@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, Person};
 use keymesh_wire::ids::PrincipalId;
@@ -123,7 +124,13 @@ fn open(env: &Env, role: Role) -> Result<ChangeSet, AdminError> {
 }
 
 fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Result<Plan, AdminError> {
+    let raised = matches!(body, Body::AddAdmin(_)).then(|| further_endorsements(&changes.held.document)).flatten();
     changes.add(env, body)?;
+    let mut what = what;
+    if let Some(number) = raised {
+        changes.add(env, &Body::SetEndorsements(number))?;
+        what += &format!(", and {number} endorsements for guarded changes, which `keymesh tenant set` can change");
+    }
     let revived = changes.completion_of_others();
     let who = match body {
         Body::AddAdmin(person) => person.principal,
@@ -131,6 +138,15 @@ fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Resu
         other => unreachable!("{} changes no admins", other.kind()),
     };
     Ok(Draft::of(env, changes).warn(revived).then(move |env, changes| send(env, changes, what, who)))
+}
+
+/// Returns the number of endorsements that a tenant should need with one more admin, if it needs fewer and never chose that.
+fn further_endorsements(document: &Document) -> Option<u8> {
+    let (tenant, graph) = (document.tenant()?, document.graph());
+    let mut statements = graph.frame().iter().map(|index| &graph.entries()[*index].statement);
+    let is_chosen =
+        statements.any(|one| matches!(one.body(), Some(Body::SetEndorsements(_))) && document.is_in_effect(&one.id()));
+    Some(names::usual_endorsements(tenant.admins.len() + 1)).filter(|usual| *usual > tenant.endorsements && !is_chosen)
 }
 
 /// Sends the statements, and warns if one lost key would now prevent changes of who the admins are.

@@ -10,6 +10,8 @@ use keymesh_client::holder::{HolderCard, HolderSecret};
 use keymesh_client::keyfile;
 use keymesh_custody::epochs::holder::{MAX_HOLDERS, public_key, public_keys};
 use keymesh_custody::{MemberIndex, Ristretto};
+use keymesh_wire::body::BackupRequirement;
+use keymesh_wire::sealing::SealingPublic;
 use serde::Serialize;
 
 use crate::error::AdminError;
@@ -109,7 +111,10 @@ pub fn show(
             .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
     }
     let key_belongs_to_it = secret()?.map(|key| belongs_to(&card, &key));
-    let report = HolderReport { fingerprint: card.fingerprint(), name: card.name, key_belongs_to_it };
+    let keys = SealingPublic::from_bytes(card.sealing).ok().zip(card.hybrid.as_ref());
+    let for_backups =
+        keys.map(|(sealing, hybrid)| BackupRequirement::fingerprint(&BackupRequirement::recipient((&sealing, hybrid))));
+    let report = HolderReport { fingerprint: card.fingerprint(), name: card.name, for_backups, key_belongs_to_it };
     Ok(report)
 }
 
@@ -157,6 +162,9 @@ impl Render for UpgradedCard {
 pub struct HolderReport {
     name: String,
     fingerprint: String,
+    /// The fingerprint as a recipient of backups. Cards of earlier versions have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    for_backups: Option<String>,
     /// Absent if no key was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_belongs_to_it: Option<bool>,
@@ -164,12 +172,14 @@ pub struct HolderReport {
 
 impl Render for HolderReport {
     fn text(&self, _: &View) -> String {
-        let Self { name, fingerprint, key_belongs_to_it } = self;
-        match key_belongs_to_it {
-            None => format!("{name}: {fingerprint}"),
-            Some(true) => format!("{name}: {fingerprint}\nThe key belongs to this card."),
-            Some(false) => format!("{name}: {fingerprint}\nWARNING: this is another holder's key."),
-        }
+        let Self { name, fingerprint, for_backups, key_belongs_to_it } = self;
+        let for_backups = for_backups.as_ref().map(|fingerprint| format!("\nfor backups: {fingerprint}"));
+        let key = match key_belongs_to_it {
+            None => "",
+            Some(true) => "\nThe key belongs to this card.",
+            Some(false) => "\nWARNING: this is another holder's key.",
+        };
+        format!("{name}: {fingerprint}{}{key}", for_backups.unwrap_or_default())
     }
 
     fn is_bad(&self) -> bool {
@@ -251,7 +261,12 @@ mod tests {
         };
         assert_matches("holder-new", &new(None));
         assert_matches("holder-new-file", &new(Some("ann.holder-key")));
-        let report = HolderReport { name: "ann".into(), fingerprint: fingerprint(), key_belongs_to_it: Some(true) };
+        let report = HolderReport {
+            name: "ann".into(),
+            fingerprint: fingerprint(),
+            for_backups: Some(fingerprint().replace('5', "7")),
+            key_belongs_to_it: Some(true),
+        };
         assert_matches("holder-show", &report);
     }
 }

@@ -32,7 +32,6 @@ use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::generations::Members;
 use crate::report::keys::{DuplicateKeys, KeyList, KeyReport};
 use crate::report::outcome::{ChangeOutcome, Outcome, SentReport};
-use crate::report::status::NodeReport;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::clock;
 use crate::session::connect::{FetchedDocument, NodeSelection};
@@ -40,7 +39,6 @@ use crate::session::env::Env;
 use crate::session::generation::{self, Caution, Recipient};
 use crate::session::key_lengths;
 use crate::session::names::{self, principal_names};
-use crate::session::node_reports::query_nodes;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::sealing::{self, Material};
 use crate::text::names::{key_path, keyring_path};
@@ -48,7 +46,6 @@ use crate::text::natural_order::natural_key;
 use crate::text::page::PageRequest;
 use crate::text::time::moment;
 use crate::text::words::{class_word, state_word};
-use crate::warning::WarningKind;
 
 /// A version of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -208,7 +205,6 @@ pub(crate) fn create_for(
     let change = PlannedChange::later("create-key", format!("create key {path}"), 0);
     Ok(Draft::with(changes).changes([change]).then(move |env, changes| {
         let (mut changes, Recipient { keyring, generation, .. }) = generation::ready(env, changes, &ring, caution)?;
-        warn_of_import(env, changes.held.tenant(), generation, &material);
         let (key, version) = add_new(env, &mut changes, (keyring, generation), name, &material, owner)?;
         let sent = changes.send(env, NodeSelection::First)?;
         let tenant = sent.held.tenant();
@@ -250,7 +246,6 @@ pub fn rotate(
     Ok(Draft::with(changes).changes([change]).then(move |env, changes| {
         let (mut changes, Recipient { generation, .. }) =
             generation::ready(env, changes, &keyring.to_string(), caution)?;
-        warn_of_import(env, changes.held.tenant(), generation, &material);
         let version = wrap(env, &mut changes, (keyring, generation), id, &material)?;
         let version_id = version.version;
         let time = after_all_versions(env, changes.held.tenant(), &id);
@@ -262,16 +257,6 @@ pub fn rotate(
             .notes(note)
             .with(KeyVersion { key: id, version: version_id }))
     }))
-}
-
-/// Warns if the capsule of an imported key's generation may be lost. Data depends on a generated key only once that has opened.
-fn warn_of_import(env: &Env, tenant: &PartialState, generation: Option<GenerationRef>, material: &Material) {
-    let lacks = |node: &NodeReport| node.missing_ciphertexts.iter().flatten().any(|one| *one == tenant.id());
-    let is_at_risk = generation.is_some() && matches!(material, Material::Imported(_));
-    if is_at_risk && query_nodes(env).is_ok_and(|(_, nodes)| nodes.iter().any(lacks)) {
-        let warning = "nodes lack ciphertexts that this keyring may need; keep the original until a machine has received this key";
-        env.warn(WarningKind::LossOfKeys, warning);
-    }
 }
 
 /// Moves a key to a later state: suspends, deactivates or destroys it, or marks it as compromised.

@@ -18,6 +18,7 @@ pub(crate) use by_author::remaining;
 pub use by_author::{by_author, refusals};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::CANCEL_BEFORE;
 use keymesh_wire::body::{Body, KeyState, Subject};
 use keymesh_wire::ids::{KeyId, StatementId};
@@ -159,7 +160,7 @@ pub(crate) fn add_interrupted(env: &Env, changes: &mut ChangeSet, key: KeyId) ->
     add(env, changes, &interrupted(changes, key))
 }
 
-/// Reactivates a suspended key.
+/// Reactivates a suspended key. One that is deactivated or marked as compromised first has to become a suspended one.
 pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
@@ -173,6 +174,11 @@ pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let undone = deactivations::undone(&changes.held.document);
     statements.extend(deactivations.into_iter().flatten().filter(|statement| undone.contains(statement)));
     let is_resumed = || state == KeyState::Active && are_lifted(&changes.held.document, &statements);
+    if matches!(state, KeyState::Deactivated | KeyState::Compromised)
+        && tenant.has(Rule::ALL_DEACTIVATIONS_CAN_BE_UNDONE)
+    {
+        return deactivations::of_key(env, changes, id);
+    }
     if state != KeyState::Suspended && !is_resumed() {
         let state = state_word(state);
         return Err(AdminError::usage(format!("key {text} is {state}; only a suspended key can be reactivated")));

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keymesh_advisor::conditions::list::{
-    CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, UNFORMATTED_DISKS, WAITING_DISKS,
+    CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, UNFORMATTED_DISKS, UNNAMED_BACKUP, WAITING_DISKS,
 };
 use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
 use keymesh_advisor::partial_state::PartialState;
@@ -258,7 +258,7 @@ fn examine(
 /// Says whether machines get their keys, also for new disks.
 fn answer(releases: &[(String, Releases)], conditions: &[ConditionReport]) -> String {
     let waiting = conditions.iter().filter_map(|one| match one.code.as_str() {
-        WAITING_DISKS => Some(format!("; new disks of {} wait for a backup", one.subject)),
+        WAITING_DISKS | UNNAMED_BACKUP => Some(format!("; new disks of {} wait for a backup", one.subject)),
         UNFORMATTED_DISKS => Some(format!("; disks of {} are not formatted", one.subject)),
         _ => None,
     });

@@ -10,7 +10,7 @@ pub(crate) mod trust_basis;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::MeshState;
-use keymesh_wire::body::{Body, EditOp, NodeCard, Person, Placement, TenantGenesis};
+use keymesh_wire::body::{Body, EditOp, MaskScope, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::suite::LEVEL;
@@ -43,7 +43,7 @@ pub struct NewTenant {
     pub name: String,
     /// Each as `NAME=ID` or `NAME=KEYFILE`. Without any, the signer is the only admin.
     pub admins: Vec<String>,
-    /// The number of admins for a guarded change, if not one.
+    /// The number of admins for a guarded change. Without it, three or more admins need two.
     pub endorsements: Option<u8>,
     /// Without nodes and zones, all nodes store it.
     pub nodes: Vec<String>,
@@ -53,6 +53,8 @@ pub struct NewTenant {
     /// The nodes on the tenant's own hardware.
     pub own: Vec<String>,
     pub allow_same_name: bool,
+    /// True if its keys wait for no backup.
+    pub is_disposable: bool,
 }
 
 /// As much of a tenant as the signer may read.
@@ -219,7 +221,7 @@ fn own_person(env: &Env) -> Result<Person, AdminError> {
 pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, AdminError> {
     let (mesh, signer) = (env.mesh()?, env.signer()?);
     let admins = if create.admins.is_empty() { vec![own_person(env)?] } else { admins(env, &create.admins)? };
-    let endorsements = create.endorsements.unwrap_or(1);
+    let endorsements = create.endorsements.unwrap_or_else(|| names::usual_endorsements(admins.len()));
     if !admins.iter().any(|admin| admin.principal == signer.principal()) {
         return Err(AdminError::usage(format!(
             "the key that signs, {}, belongs to none of the admins",
@@ -252,10 +254,20 @@ pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, 
     } else {
         placed.iter().flat_map(|(card, _)| connect::doors_of(card)).collect()
     };
-    // The founder's choice of rules needs no other admin.
+    // The founder's choice of rules and settings needs no other admin.
     let (document, parents) = (Some(statement.document()), vec![statement.id()]);
     let adoption = CheckedStatement::sign_by(&Body::AdoptLevel(LEVEL), document, parents, env.now(), &*signer)?;
-    let statements = [statement.bytes().to_vec(), adoption.bytes().to_vec()];
+    let settings = [
+        Some(Body::UseMasks(MaskScope::All)),
+        create.is_disposable.then_some(Body::RequireBackup(None)),
+        // A third admin then does not change it.
+        create.endorsements.filter(|number| *number == 1).map(Body::SetEndorsements),
+    ];
+    let mut statements = vec![statement.bytes().to_vec(), adoption.bytes().to_vec()];
+    for setting in settings.iter().flatten() {
+        let signed = CheckedStatement::sign_by(setting, document, vec![adoption.id()], env.now(), &*signer)?;
+        statements.push(signed.bytes().to_vec());
+    }
     Ok(Draft::with(statements).changes([planned]).step(move |env, statements| {
         let mesh = env.mesh()?;
         let send = |door: &_| connect::deliver_to(env, door, mesh, &statements, &[]);

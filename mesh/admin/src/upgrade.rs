@@ -2,6 +2,7 @@
 //!
 //! Other rules can change which ciphertext counts, and which machines get keys. So this needs a decision of the admins.
 
+mod settings;
 mod sharing;
 
 use std::collections::BTreeSet;
@@ -37,16 +38,24 @@ use crate::warning::WarningKind;
 /// Time that the command waits until the nodes apply the rules. Before a first block, they wait ten seconds for a node that is down.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Adopts the rules of this version for a tenant, unless a machine would lose a key.
+/// Adopts the rules of this version for a tenant, unless a machine would lose a key, or no backup is named.
 pub fn tenant(env: &Env, named: Option<&str>) -> Result<Plan, AdminError> {
-    tenant_with(env, named, SharedKeys::Refuse)
+    tenant_with(env, named, Choices::default())
 }
 
-/// Like [`tenant`], with a choice about the machines that get keys which they do not own.
-pub fn tenant_with(env: &Env, named: Option<&str>, shared: SharedKeys) -> Result<Plan, AdminError> {
+/// The admins' choices about what a rise to level 7 changes.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Choices {
+    pub shared: SharedKeys,
+    /// True if keys are to wait for no backup, unless the tenant already requires one.
+    pub is_disposable: bool,
+}
+
+/// Like [`tenant`], with choices.
+pub fn tenant_with(env: &Env, named: Option<&str>, choices: Choices) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_named_tenant(env, named)?;
     let names = principal_names(env, changes.held.tenant());
-    upgrade(env, changes, &names, &BTreeSet::new(), shared)
+    upgrade(env, changes, &names, &BTreeSet::new(), choices)
 }
 
 /// Adopts the rules of this version for a tenant whose present ones would lose keys with the `lost` nodes. Until these are
@@ -58,7 +67,7 @@ pub(crate) fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>
          It needs the rules of this version first",
         name_of(&changes.held.document)
     ));
-    let plan = upgrade(env, changes, &names, lost, SharedKeys::Keep)?;
+    let plan = upgrade(env, changes, &names, lost, Choices::default())?;
     Ok(plan.map(|outcome| outcome.line("Run the same command again once more than half of the admins have agreed")))
 }
 
@@ -66,7 +75,7 @@ pub(crate) fn before_loss(env: &Env, changes: ChangeSet, lost: &BTreeSet<NodeId>
 pub fn mesh(env: &Env) -> Result<Plan, AdminError> {
     let changes = ChangeSet::on_mesh(env)?;
     let names = Names::of_mesh(changes.held.mesh());
-    upgrade(env, changes, &names, &BTreeSet::new(), SharedKeys::Refuse)
+    upgrade(env, changes, &names, &BTreeSet::new(), Choices::default())
 }
 
 /// What the command adds to the JSON of its statements.
@@ -82,7 +91,7 @@ fn upgrade(
     mut changes: ChangeSet,
     names: &Names,
     lost: &BTreeSet<NodeId>,
-    shared: SharedKeys,
+    Choices { shared, is_disposable }: Choices,
 ) -> Result<Plan, AdminError> {
     let (document, name) = (&changes.held.document, name_of(&changes.held.document));
     let level = document.blocks().level();
@@ -90,42 +99,45 @@ fn upgrade(
         let text = format!("{name} already uses the rules of this version");
         return Ok(Plan::done(ChangeOutcome::with_own_status(SentReport::default(), text).facts(Upgraded { level })));
     }
+    // The rise to the base level has no conditions, because repairs and restores need it.
+    let target = if level < BASE_LEVEL && document.tenant().is_some() { BASE_LEVEL } else { LEVEL };
     let (nodes, levels) = (&document.state().serving_nodes() - lost, node_levels(env));
-    let older = names.sorted(nodes.iter().filter(|node| levels.get(node).is_some_and(|known| *known < LEVEL)));
+    let older = names.sorted(nodes.iter().filter(|node| levels.get(node).is_some_and(|known| *known < target)));
     if !older.is_empty() {
         let what = format!("{name} cannot rise while these nodes run an earlier version: {}", list_words(&older));
         return Err(
             AdminError::usage(what).hint("upgrade them to this version; those before 0.5.0 first need that one")
         );
     }
-    if document.authority().adopted_level() >= LEVEL {
+    if document.authority().adopted_level() >= target {
         let names = names.clone();
-        return Ok(Draft::with(changes.held).then(move |env, held| Ok(await_rise(env, held, &names))));
+        return Ok(Draft::with(changes.held).then(move |env, held| Ok(await_rise(env, held, target, &names))));
     }
     let sharing = document.tenant().map(|tenant| Sharing::of(tenant, clock::best(env))).unwrap_or_default();
-    // Policies can change only from the base level on, so an older tenant rises in two steps.
-    let is_affected = !sharing.loses.is_empty() || !sharing.marked.is_empty();
-    let target = if level < BASE_LEVEL && is_affected && shared != SharedKeys::Stop { BASE_LEVEL } else { LEVEL };
     let mut effects = effects_up_to(target, document, names);
-    let mut is_premature = false;
+    let (mut is_premature, mut settings) = (false, Vec::new());
     match document.tenant() {
         Some(tenant) if target == LEVEL => {
             shared.check(tenant, &sharing)?;
-            effects.extend(shared.effects(tenant, &sharing));
+            settings = settings::needed(tenant, is_disposable)?;
+            effects.extend(shared.effects(tenant, &sharing).into_iter().chain(settings.iter().map(settings::effect)));
             is_premature = usize::from(tenant.endorsements).min(tenant.admins.len()) > tenant.admins.len() / 2 + 1;
         }
         Some(_) => effects.push(format!(
-            "Machines share keys, so this raises it only to level {target}; then repeat `keymesh tenant upgrade`"
+            "This raises it to level {target}, at which it can be administered; for level {LEVEL}, repeat `keymesh tenant upgrade`"
         )),
         None => {}
     }
     let impact = [vec![format!("{name} gets the rules of this version.")], effects.clone()].concat();
     let marks = if shared == SharedKeys::Keep && target == LEVEL { sharing.marked } else { Vec::new() };
     marks.iter().try_for_each(|new| changes.add(env, &Body::SetPolicy(new.clone())).map(drop))?;
-    // The rise would need fewer admins than the marks, and must not overtake them.
-    if is_premature && !marks.is_empty() {
+    settings.iter().try_for_each(|setting| changes.add(env, setting).map(drop))?;
+    // The rise would need fewer admins than these decisions, and must not overtake them.
+    if is_premature && (!marks.is_empty() || settings.contains(&Body::RequireBackup(None))) {
         return Ok(Draft::of(env, changes).warn(effects).send(NodeSelection::All, |_, sent| {
-            sent.outcome("the permits get their marks first; repeat this command once they are in effect")
+            sent.outcome(
+                "the marks of permits and the settings come first; repeat this command once they are in effect",
+            )
         }));
     }
     changes.add(env, &Body::AdoptLevel(target))?;
@@ -140,24 +152,30 @@ fn upgrade(
         let level = if waits { raised_level(env, &mut sent.held, target) } else { level };
         let outcome = if level >= target {
             sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Effective);
-            let rules = if level >= LEVEL { "this version".to_owned() } else { format!("level {level}") };
-            sent.outcome(format!("{name} uses the rules of {rules} now"))
+            sent.outcome(has_risen(&name, level))
         } else if waits {
             sent.statements.iter_mut().for_each(|one| one.status = StatementStatus::Agreed);
             let [text, way_forward] = not_raised(env, &sent.held.document, &names);
             ChangeOutcome::with_own_status(sent.report(), text).notes([way_forward]).bad_if(true)
         } else {
-            sent.outcome(format!("proposed the rules of this version for {name}, which is at level {level}"))
+            sent.outcome(format!("proposed the rules of level {target} for {name}, which is at level {level}"))
         };
         Ok(outcome.notes(effects).facts(Upgraded { level }))
     }))
 }
 
+fn has_risen(name: &str, level: Level) -> String {
+    match level >= LEVEL {
+        true => format!("{name} uses the rules of this version now"),
+        false => format!("{name} uses the rules of level {level} now; for level {LEVEL}, repeat this command"),
+    }
+}
+
 /// Reports a rise on which the admins have already agreed, so that a repeated command proposes no second one.
-fn await_rise(env: &Env, mut held: FetchedDocument, names: &Names) -> ChangeOutcome {
-    let level = raised_level(env, &mut held, LEVEL);
-    let outcome = if level >= LEVEL {
-        let text = format!("{} uses the rules of this version now", name_of(&held.document));
+fn await_rise(env: &Env, mut held: FetchedDocument, target: Level, names: &Names) -> ChangeOutcome {
+    let level = raised_level(env, &mut held, target);
+    let outcome = if level >= target {
+        let text = has_risen(&name_of(&held.document), level);
         ChangeOutcome::with_own_status(SentReport::default(), text)
     } else {
         let [text, way_forward] = not_raised(env, &held.document, names);
@@ -176,7 +194,7 @@ pub(crate) fn rise_of(document: &Document, proposal: &StatementId) -> Option<Lev
     is_old.then_some(*target)
 }
 
-/// Returns the consequences of endorsing a rise. Also endorses the marks that were proposed with it, because they are one decision.
+/// Returns the consequences of endorsing a rise. Also endorses the marks and settings that were proposed with it, because they are one decision.
 pub(crate) fn endorse_with_marks(
     env: &Env,
     changes: &mut ChangeSet,
@@ -192,8 +210,13 @@ pub(crate) fn endorse_with_marks(
     let marks = sharing::proposed_marks(document, &sharing, &changes.signer.principal());
     let shared = if marks.len() < sharing.marked.len() { SharedKeys::Stop } else { SharedKeys::Keep };
     effects.extend(shared.effects(tenant, &sharing));
-    let lacking = marks.into_iter().filter(|(_, is_endorsed)| !is_endorsed);
-    lacking.into_iter().try_for_each(|(mark, _)| changes.add(env, &Body::Endorse(mark)).map(drop)).map(|()| effects)
+    let settings = settings::proposed(document, tenant, &changes.signer.principal());
+    effects.extend(settings.iter().map(|(_, setting)| settings::effect(setting)));
+    let lacking = marks.into_iter().filter(|(_, is_endorsed)| !is_endorsed).map(|(mark, _)| mark);
+    lacking
+        .chain(settings.into_iter().map(|(id, _)| id))
+        .try_for_each(|mark| changes.add(env, &Body::Endorse(mark)).map(drop))
+        .map(|()| effects)
 }
 
 /// Says that a rise was agreed in vain, and what to do.

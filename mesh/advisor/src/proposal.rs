@@ -41,7 +41,7 @@ use crate::effects::Warning;
 use crate::names::Names;
 use crate::paths::{key_path, scope_path};
 use crate::token_rules::login_warnings;
-use crate::words::{exact, exact_span, moment, required_backup, state_word};
+use crate::words::{PRICE_OF_NO_BACKUP, exact, exact_span, moment, required_backup, state_word};
 
 /// The request in a statement that withdraws a decision. No receipt has this hash, so the statement permits nothing.
 pub const NO_REQUEST: BlobHash = BlobHash::from_bytes([0; 32]);
@@ -115,7 +115,9 @@ pub fn permanent_effect(change: &Body) -> Option<&'static str> {
     match change {
         Body::SetKeyState(change) => match change.state {
             KeyState::Active | KeyState::Suspended => None,
-            KeyState::Deactivated | KeyState::Compromised => Some("The key will never be released again."),
+            KeyState::Deactivated | KeyState::Compromised => {
+                Some("The key is not released again, unless more than half of the admins undo this.")
+            }
             KeyState::Destroyed => Some("After a day, nodes erase the key, and data encrypted with it is lost."),
         },
         Body::AcceptProvider(_) => Some("The provider can keep what it has read. This cannot be undone."),
@@ -142,6 +144,21 @@ pub fn permanent_effect(change: &Body) -> Option<&'static str> {
             Some("Enough of the named holders together can open everything under the root. Nothing can revoke this.")
         }
         _ => None,
+    }
+}
+
+/// Tells an approver how to check the recipient of a backup. A holder's keys are checked with the set that names them.
+fn recipient_check(document: Option<&Document>, tenant: &TenantState, required: &BackupRequirement) -> String {
+    let decisions = document.into_iter().flat_map(list::Proposal::all_decisions);
+    let proposed = decisions.filter_map(|(_, body)| if let Body::NameHolders(set) = body { Some(set) } else { None });
+    let named = tenant.newest_recovery_sets().map(|set| &set.holders);
+    let mut holders = named.chain(proposed).flat_map(|set| &set.holders);
+    match holders.find(|holder| holder.as_recipient() == Some(required.recipient)) {
+        Some(holder) => format!("The recipient has the keys of the recovery holder {}.", holder.name),
+        None => format!(
+            "Check that `keymesh holder show CARD` prints this fingerprint for backups: {}",
+            BackupRequirement::fingerprint(&required.recipient)
+        ),
     }
 }
 
@@ -288,7 +305,7 @@ impl Details {
             Body::AcceptProvider(provider) => self.accepted_provider(provider, tenant, names),
             Body::UseMasks(scope) => self.fact_as("keyrings", scope, summary::mask_scope(*scope)),
             Body::NameHolders(new) => self.recovery_holders(new, tenant),
-            Body::ReplaceRoot(new) => self.root_replacement(new, tenant, names),
+            Body::ReplaceRoot(new) => self.root_replacement(new, (document, tenant), names),
             Body::RetireRoot(new) => self.root_retirement(new, tenant),
             Body::DeclareLost(nodes) => {
                 self.node_list(nodes, names);
@@ -350,6 +367,16 @@ impl Details {
                     json!({"before": now, "after": new}),
                     format!("{} -> {}", words(now), words(new)),
                 );
+                self.lines.push(new.map_or_else(
+                    || format!("WARNING: {PRICE_OF_NO_BACKUP}."),
+                    |new| recipient_check(document, tenant, new),
+                ));
+            }
+            Body::WaiveBackup(until) => {
+                if let Some(until) = until {
+                    self.fact_as("until", until, moment(*until));
+                    self.lines.push(format!("WARNING: {PRICE_OF_NO_BACKUP}."));
+                }
             }
             Body::SetMaxAge(limit) => {
                 self.scope(tenant, &limit.scope);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{BackupRequirement, HardwareTerm, HolderSet, KeyState, Owner};
 use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::rfc3339;
@@ -121,3 +122,17 @@ pub fn required_backup(required: &BackupRequirement) -> String {
     let BackupRequirement { committee, name, recipient, .. } = required;
     format!("the continuous backups of committee {} to {name} ({})", u16::from(*committee) + 1, recipient.short())
 }
+
+/// Describes what a tenant's new keys wait for.
+pub fn awaited_backup(tenant: &TenantState, now: WallTime) -> String {
+    match (&tenant.required_backup, tenant.backup_waiver.filter(|until| now < *until)) {
+        _ if tenant.is_disposable => "no backup, because the tenant is disposable".to_owned(),
+        _ if !tenant.needs_backups() => "no backup".to_owned(),
+        (_, Some(until)) => format!("no backup until {}, because admins have waived that", moment(until)),
+        (Some(required), None) => required_backup(required),
+        (None, None) => "a backup that admins have not named yet".to_owned(),
+    }
+}
+
+/// The consequence of keys that wait for no backup.
+pub const PRICE_OF_NO_BACKUP: &str = "a disaster can then lose new keys, and all data that they protect";

@@ -7,6 +7,9 @@ use getrandom::SysRng;
 use keymesh_wire::time::{BootTime, Now, WallTime};
 use rand_core::UnwrapErr;
 
+/// If this environment variable is set, as in tests, no program asks a metadata service, or uses the machine's own TPM.
+pub const NO_DEFAULT_ADDRESSES: &str = "KEYMESH_NO_DEFAULT_ADDRESSES";
+
 /// Returns the operating system's random number generator. If it fails, the process ends, because nothing works without
 /// it.
 pub fn randomness() -> UnwrapErr<SysRng> {

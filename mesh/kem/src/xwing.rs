@@ -17,6 +17,12 @@ use crate::dhkem::{product, public_half};
 
 type Encapsulated = <Reference as Kem>::EncappedKey;
 
+/// The length of a public key.
+pub const PUBLIC: usize = 1216;
+
+/// The length of a ciphertext.
+pub const CIPHERTEXT: usize = 1120;
+
 /// The end of the combiner's input.
 const LABEL: &[u8] = br"\.//^\";
 
@@ -112,6 +118,24 @@ fn encapsulate(
     let sender = public_half(scalar);
     let shared = combine(&lattice, (scalar, &recipient.curve), [&sender, &recipient.curve]);
     Ok((shared, Encapsulated::from_bytes(&[&ciphertext[..], &sender].concat())?))
+}
+
+/// Returns the public key of a seed.
+pub fn public_key(seed: &[u8; 32]) -> Vec<u8> {
+    XWing::sk_to_pk(&Private::expand(seed, None)).to_bytes().to_vec()
+}
+
+/// Returns a ciphertext and its secret, which both follow from `randomness`, or `None` for an invalid key.
+pub fn encapsulate_to(key: &[u8], randomness: &[u8; 64]) -> Option<(Vec<u8>, Zeroizing<[u8; 32]>)> {
+    let halves = randomness.as_chunks().0.try_into().ok()?;
+    let (shared, ciphertext) = encapsulate(&Public::from_bytes(key).ok()?, halves).ok()?;
+    Some((ciphertext.to_bytes().to_vec(), Zeroizing::new(shared.0.0)))
+}
+
+/// Returns the secret in a ciphertext. A false seed or ciphertext gives a random one.
+pub fn decapsulate(seed: &[u8; 32], ciphertext: &[u8; CIPHERTEXT]) -> Option<Zeroizing<[u8; 32]>> {
+    let shared = XWing::decap(&Private::expand(seed, None), None, &Encapsulated::from_bytes(ciphertext).ok()?).ok()?;
+    Some(Zeroizing::new(shared.0.0))
 }
 
 impl Kem for XWing {

@@ -61,7 +61,9 @@ fn decide(
         return Err(not_now(RefusalCode::NotReady, "this node is no custodian of the root"));
     }
     let owner = Owner::of(&machine.facts);
-    let own = OwnKey::all(&owner).find(|own| own.id(&request.tenant, &keyring) == request.key);
+    let mut possible =
+        OwnKey::all(&owner).filter(|own| !own.needs_level_7() || state.has(Rule::MACHINES_HAVE_MORE_KEYS));
+    let own = possible.find(|own| own.id(&request.tenant, &keyring) == request.key);
     let owns = match state.key(&request.key) {
         Some(key) => key.keyring == keyring && key.owner.as_deref() == Some(&owner),
         None => own.is_some(),

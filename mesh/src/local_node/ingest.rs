@@ -54,7 +54,7 @@ impl LocalNode {
         self.check_accounts(&statements, &blobs, cx.now.wall)?;
         self.check_ciphertexts(&statements, &blobs)?;
         self.check_key_changes(&statements)?;
-        self.check_seals(&statements)?;
+        self.check_seals(&statements, &blobs, cx.now.wall)?;
         self.check_envelopes(&statements, &blobs, cx.now.wall)?;
         self.check_quotas(&statements)?;
         self.check_assignments(&statements)?;
@@ -186,14 +186,28 @@ impl LocalNode {
 
     /// Refuses versions that are sealed to a generation that only its creator knows, or that an expelled reader could
     /// read. Such statements are accepted from peers, because nodes must not differ in what they hold; the fold marks
-    /// their keys as due for rotation.
-    fn check_seals(&self, statements: &[CheckedStatement]) -> Result<(), WireError> {
+    /// their keys as due for rotation. Also refuses versions that nothing here could open.
+    fn check_seals(
+        &self,
+        statements: &[CheckedStatement],
+        blobs: &BTreeMap<BlobHash, Arc<[u8]>>,
+        now: WallTime,
+    ) -> Result<(), WireError> {
         for document in self.document_store.all() {
             let here: Vec<&CheckedStatement> =
                 statements.iter().filter(|statement| statement.document() == document.id()).collect();
             if let Some((id, unfit)) = document.unfit_seal(&here) {
                 let what = format!("{id} seals to a generation that accepts no new versions: {unfit}");
                 return Err(WireError::new(Code::GenerationUnfit, what));
+            }
+            // A client that passes on older statements does not depend on this answer.
+            let new = here.iter().filter(|new| !is_copied(new, now) && !document.graph().contains(&new.id()));
+            let is_missing =
+                |hash: &BlobHash| !blobs.contains_key(hash) && !self.document_store.has_blob(&document.id(), hash);
+            if new.flat_map(|new| document.ciphertexts_of_generation(new)).any(|hash| is_missing(&hash)) {
+                let what = "this node lacks the capsule that opens the keyring, so it accepts no new version; if all nodes say \
+                            so, run `keymesh keyring renew`";
+                return Err(WireError::new(Code::Unavailable, what));
             }
         }
         Ok(())

@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_wire::ids::StatementId;
+use keymesh_wire::body::Body;
+use keymesh_wire::ids::{BlobHash, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 
 use super::Document;
@@ -21,6 +22,17 @@ impl Document {
             let checked = check_seal(state, self.graph(), &authority, statement, statements, Viewpoint::With(&past));
             Some((statement.id(), checked.err()?))
         })
+    }
+
+    /// Returns the capsule and the envelope of the known generation to which a statement seals a version.
+    pub(crate) fn ciphertexts_of_generation(&self, statement: &CheckedStatement) -> Vec<BlobHash> {
+        let sealed_to = match statement.body() {
+            Some(Body::CreateKey(new)) => new.version.sealed_to(new.keyring),
+            Some(Body::AddVersion(new)) => new.version.sealed_to(new.keyring),
+            _ => return Vec::new(),
+        };
+        let known = self.tenant().and_then(|tenant| tenant.keyrings.get(&sealed_to.keyring)?.generation(&sealed_to));
+        known.into_iter().flat_map(|known| known.generation.ciphertexts()).collect()
     }
 
     /// Returns the first of these statements about keys that would be invalid, if they were added.

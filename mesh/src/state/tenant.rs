@@ -77,6 +77,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use itertools::Itertools;
 use keymesh_wire::body::{
@@ -124,7 +125,7 @@ pub use keys::{DESTROY_DELAY, Key, KeyVersion};
 pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
 pub use recovery_sets::{DealtSharing, Drill, RecoverySet, Unrecoverable};
-pub use required_backup::BackupDuty;
+pub use required_backup::{BackupDuty, BackupGap};
 pub use root_state::RootState;
 pub(crate) use roots::RootClaim;
 pub(crate) use roots::remaining_electors;
@@ -252,9 +253,15 @@ pub struct TenantState {
     /// The maximum age of the keys in each scope.
     #[serde(serialize_with = "as_pairs", skip_serializing_if = "is_default")]
     pub max_ages: BTreeMap<Scope, Millis>,
-    /// The backup that must have a version before it gets a key slot.
+    /// The backup that must have a version before data depends on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub required_backup: Option<BackupRequirement>,
+    /// True if the admins have declared that keys wait for no backup.
+    #[serde(skip)]
+    pub is_disposable: bool,
+    /// The end of an emergency in which keys wait for no backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_waiver: Option<WallTime>,
     /// The times after which keyrings and single keys are not released any more.
     #[serde(serialize_with = "expiries::as_pairs", skip_serializing_if = "OrdMap::is_empty")]
     pub expiries: Expiries,
@@ -425,6 +432,14 @@ impl TenantState {
             let enrolment = (!self.fleets.is_empty()).then(|| self.enrolment(instance))??;
             let mut claims = enrolment.holders.values().filter(|claim| claim.agent == *agent);
             claims.find_map(|claim| self.denial_of_fleet(claim.facts.fleet()?))
+        })
+    }
+
+    /// Returns the keys in memory that are new or different since an earlier state. Does not read the parts that both share.
+    pub fn keys_changed_since<'s>(&'s self, earlier: &'s Self) -> impl Iterator<Item = KeyId> + 's {
+        earlier.keys.diff(&self.keys).filter_map(|change| match change {
+            DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } => Some(*id),
+            DiffItem::Remove(..) => None,
         })
     }
 

@@ -17,6 +17,7 @@
 //! | `POST /v1/header-copies` | [`crate::header_copy::StoreHeaderCopy`] | [`Submitted`] |
 //! | `POST /v1/header-copies/find` | [`crate::header_copy::FindHeaderCopies`] | [`crate::header_copy::HeaderCopies`] |
 //! | `POST /v1/quorum-release` | [`QuorumRelease`] | [`QuorumReleased`] |
+//! | `POST /v1/confirm-backup` | [`crate::backup::confirmation::ConfirmBackup`] | [`crate::backup::confirmation::BackupConfirmed`] |
 //! | `POST /v1/accusations` | [`Accuse`] | [`Accused`] (requires a session of an enrolled agent) |
 //! | `POST /v1/statements` | [`Submit`] | [`Submitted`] |
 //! | `GET /v1/documents/{document}` | | [`DocumentStatements`] (requires a session of a principal with a right to read) |

@@ -15,6 +15,7 @@
 //! Statements are signed by their authors, but a backup is not: anyone who knows a recipient's public key can create one
 //! from an older state. Operators therefore compare its time and its last blocks before they restore it.
 
+pub mod confirmation;
 pub mod segment;
 
 use minicbor::{Decode, Encode};
@@ -88,6 +89,10 @@ pub enum Record {
         #[n(4)]
         #[cbor(default, skip_if = "Vec::is_empty")]
         expected: Vec<TenantId>,
+        /// The destinations of continuous backups that a merge has neither read nor was told to be lost. Absent if no merge has looked
+        /// for them.
+        #[n(5)]
+        unread: Option<Vec<String>>,
     },
     /// Starts a document.
     #[n(1)]

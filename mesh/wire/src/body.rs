@@ -340,7 +340,8 @@ pub enum Body {
     /// the tenant.
     #[n(102)]
     ProposeChange(#[n(0)] ChangeProposal),
-    /// Proposes that a version has to be in a backup before it gets a key slot, or no longer. Takes effect by endorsements.
+    /// Proposes the backup that must have a version before data depends on it, or declares the tenant disposable. Takes effect by
+    /// endorsements.
     #[n(103)]
     RequireBackup(#[n(0)] Option<BackupRequirement>),
     /// Proposes that the members of a fleet inherit the keys of their disks, or no longer. Takes effect by endorsements.
@@ -368,6 +369,10 @@ pub enum Body {
     /// block. One admin can end that.
     #[n(111)]
     WaiveProof(#[n(0)] ProofWaiver),
+    /// Proposes that keys wait for no backup until a time, which takes effect by endorsements and needs no block. One admin can end
+    /// that, by naming no time.
+    #[n(112)]
+    WaiveBackup(#[n(0)] Option<WallTime>),
 }
 
 /// A person who signs statements.

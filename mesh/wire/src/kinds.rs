@@ -25,7 +25,7 @@ mod rights;
 
 use crate::body::{
     BlockMessage, Body, ChangeProposal, CustodyClass, DenialWaiver, EnvelopeRef, EpochMessage, EvidenceKind, KeyState,
-    NewKey, NewKeyring, NewVersion, Role, Scope,
+    NewKey, NewKeyring, NewVersion, OwnKey, Role, Scope,
 };
 use crate::ids::{BlobHash, PrincipalId, StatementId};
 use crate::suite::Level;
@@ -157,6 +157,8 @@ impl Body {
             Self::WaiveProof(waiver) if waiver.until.is_none()
                                       => ("waive-proof",          7, Single,   Restricts, Pivotal, Instances),
             Self::WaiveProof(_)       => ("waive-proof",          7, Endorsed, AtOnce,    Pivotal, Instances),
+            Self::WaiveBackup(None)   => ("waive-backup",         7, Single,   Restricts, Pivotal, Rules),
+            Self::WaiveBackup(_)      => ("waive-backup",         7, Endorsed, AtOnce,    Pivotal, Rules),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -246,7 +248,7 @@ impl Body {
             Self::VerifyBackup(_)      => (suspended, ends,  no,  Admin, Always),
             Self::Restore(_)           => (suspended, ends,  no,  Admin, Always),
             Self::Resubmitted(_)       => (suspended, ends,  no,  Admin, Always),
-            Self::NameHolders(new)     => (suspended, ends,  yes, TenantAdmin, Root(new.root)),
+            Self::NameHolders(new)     => (suspended, ends,  yes, TenantAdmin, ProposedRoot(new.root)),
             Self::DealToHolders(new)   => (suspended, ends,  no,  ShareHolder(new.sharing), HolderDeal(new)),
             Self::PassDrill(passed)    => (suspended, ends,  no,  TenantAdmin, Holders(passed.set)),
             Self::DealForRecovery(new) => (suspended, ends,  no,  TenantAdmin, Committee(new.sharing)),
@@ -288,6 +290,7 @@ impl Body {
             Self::ReportUse(_)         => (never,     stays, no,  Node, Always),
 
             Self::WaiveProof(_)        => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::WaiveBackup(_)       => (suspended, ends,  no,  TenantAdmin, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -335,6 +338,7 @@ impl Body {
             },
             Self::Approve(approval) if approval.request.is_some() => Level(3),
             Self::CreateKey(new) if new.owner.is_some() => Level(5),
+            Self::VoteKey(vote) if vote.own.as_ref().is_some_and(OwnKey::needs_level_7) => Level(7),
             _ if self.envelope().is_some() => Level(4),
             Self::NameHolders(set) if set.holders.iter().any(|holder| holder.card.is_some()) => Level(6),
             Self::NameHolders(set) if set.holders.iter().any(|holder| holder.hybrid.is_some()) => Level(4),
@@ -592,6 +596,7 @@ impl Body {
             | Self::ReportNeed(_)
             | Self::ReportUse(_)
             | Self::WaiveProof(_)
+            | Self::WaiveBackup(_)
             | Self::SetExpiry(_)
             | Self::ConfirmErasure(_)
             | Self::VerifyBackup(_)

@@ -118,7 +118,9 @@ pub const TERM_MIN_MS: u64 = 10_000;
 /// The longest term of a fleet, in milliseconds.
 pub const TERM_MAX_MS: u64 = 366 * 24 * 3600 * 1000;
 /// Keys that one machine can create.
-pub const OWN_KEYS: u8 = 8;
+pub const OWN_KEYS: u8 = 64;
+/// The same below level 7.
+pub const OWN_KEYS_AT_LEVEL_6: u8 = 8;
 /// Versions that a machine can add to one key within a day, unless the key is due. An interrupted attempt can use one up.
 pub const OWN_VERSIONS_DAILY: usize = 4;
 /// Time after which a node records again that a machine asks for a key to which its access has ended. Only these records show

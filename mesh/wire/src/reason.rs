@@ -415,7 +415,7 @@ reasons! {
         "only admins can give this machine the key of this disk",
         "have them decide with `keymesh approve`";
     AwaitsBackup = "awaits-backup":
-        "the tenant requires a key to be in a backup before a disk depends on it, and that is not confirmed yet",
+        "a key has to be in a backup before data depends on it, and that is not confirmed yet",
         "this takes a few seconds; if it lasts, have an admin run `keymesh status`";
     FullQuota = "full-quota":
         "a new key would exceed a quota",

@@ -28,6 +28,17 @@ const TEXT: usize = 128;
 
 /// The start of the random part of a receipt for a new key slot.
 const NEW_SLOT: char = '+';
+/// The same for a version that a service has not used before.
+const NEW_SERVICE_KEY: char = '=';
+
+/// The data that will depend on a requested key from now on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NewUse {
+    /// A volume, with a new key slot.
+    Slot,
+    /// The data of a service.
+    Service,
+}
 
 impl Receipt {
     /// Creates the receipt that follows `last` on the volume with this id. `boot` is the kernel's boot id; `random`
@@ -48,11 +59,21 @@ impl Receipt {
         }
     }
 
-    /// Marks the request for a key that will get a key slot, so that nodes wait for the backup that the tenant requires. The
-    /// mark is in the random part, because nodes of earlier versions refuse requests with further fields.
+    /// Marks the request for a key that will get a key slot; see [`Receipt::for_new_use`].
     #[must_use]
     pub fn for_new_slot(self, random: [u8; 12], process: &[u8]) -> Self {
-        let mut boot = format!("{NEW_SLOT}{}", data_encoding::HEXLOWER.encode(&random));
+        self.for_new_use(NewUse::Slot, random, process)
+    }
+
+    /// Marks a request, so that nodes wait for the backup that the tenant requires. The mark is in the random part, because nodes of
+    /// earlier versions refuse requests with further fields.
+    #[must_use]
+    pub fn for_new_use(self, new: NewUse, random: [u8; 12], process: &[u8]) -> Self {
+        let mark = match new {
+            NewUse::Slot => NEW_SLOT,
+            NewUse::Service => NEW_SERVICE_KEY,
+        };
+        let mut boot = format!("{mark}{}", data_encoding::HEXLOWER.encode(&random));
         if self.counter.is_some() {
             let (volume, boot_id) = self.volume_and_boot();
             let start = format!("{volume}/{boot_id}/{boot}");
@@ -61,10 +82,14 @@ impl Receipt {
         Self { boot: Some(boot), ..self }
     }
 
-    /// Returns true if it has the mark of [`Receipt::for_new_slot`].
-    pub fn is_for_new_slot(&self) -> bool {
-        let mut parts = self.boot.as_deref().unwrap_or_default().split('/');
-        parts.nth(if self.counter.is_some() { 2 } else { 0 }).is_some_and(|random| random.starts_with(NEW_SLOT))
+    /// Returns the mark of [`Receipt::for_new_use`].
+    pub fn new_use(&self) -> Option<NewUse> {
+        let random = self.boot.as_deref()?.split('/').nth(if self.counter.is_some() { 2 } else { 0 })?;
+        match random.chars().next()? {
+            NEW_SLOT => Some(NewUse::Slot),
+            NEW_SERVICE_KEY => Some(NewUse::Service),
+            _ => None,
+        }
     }
 
     /// Returns true if a sender that shows `process` has made this receipt, or if the receipt names no process.

@@ -60,7 +60,7 @@ From nothing to an encrypted disk:
   keymesh init ann
   keymesh node join mesh.genesis --name n1 --zone aws/eu-west-1a --listen 10.0.0.1   # on 3 nodes
   keymesh node add n1/invite.json n2/invite.json n3/invite.json
-  keymesh tenant create acme
+  keymesh tenant create acme --disposable
   keymesh root create
   keymesh machine add db-1
   keymesh-agent join db-1.join --disk aws:sdf --mount /srv/data     # on the machine";

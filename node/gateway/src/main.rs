@@ -1,6 +1,7 @@
 //! Entry point and command line.
 
 mod import_vault;
+mod swap;
 mod wiping;
 
 use std::io::{self, Write as _};
@@ -96,6 +97,11 @@ seals new keys to the roots of that history.")]
 
 fn main() -> ExitCode {
     let Cli { config, command } = Cli::try_parse().unwrap_or_else(|error| GUESSES.exit(Cli::command(), &error));
+    if matches!(command, None | Some(Command::ImportVault(_)))
+        && let Err(error) = swap::prevent()
+    {
+        return fail(2, &error);
+    }
     let (is_check, fingerprint) = match command {
         Some(Command::Completions { shell }) => return print(&keymesh_manual::completions(&Cli::command(), shell)),
         Some(Command::Man { folder }) => {
@@ -150,7 +156,7 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-fn fail(status: u8, error: &dyn std::error::Error) -> ExitCode {
+fn fail(status: u8, error: &dyn std::fmt::Display) -> ExitCode {
     // If standard error is closed, the status still reports the failure.
     let _ = writeln!(io::stderr(), "error: {error}");
     ExitCode::from(status)

@@ -10,12 +10,14 @@
 //! | What does each operation check and do? | `operations.rs` |
 //! | What is in a keyring? | `objects.rs`, `stored.rs`, `survey.rs`, `names.rs` |
 //! | How does it change, and what is the outcome of a change? | `creations.rs`, `changes.rs`; `parents.rs`, `submissions.rs` |
+//! | Is a version in a backup? | `backups.rs` |
 //! | Which key encrypts attributes? | `records.rs`, `index_keys.rs` |
 //! | How do custodians use a key for this gateway? | `requests.rs`, `openings.rs`, `tang.rs` |
 //! | Which requests share a round to the custodians? | `rounds.rs`, `shared_unsealing.rs` |
 //! | How is data encrypted? | `encryption.rs`, `values.rs`, `current.rs`; for external key stores, `derived_keys.rs` |
 
 mod admins;
+mod backups;
 mod changes;
 mod clients;
 mod connections;
@@ -258,11 +260,11 @@ impl KeyService for MeshService {
     }
 
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {
-        Box::pin(self.in_turn(self.create_for(caller, new)))
+        Box::pin(self.create_for(caller, new))
     }
 
     fn resume_creation<'a>(&'a self, caller: &'a Caller, is_repeated: ObjectTest) -> Reply<'a, Option<Object>> {
-        Box::pin(self.in_turn(self.resume_creation_for(caller, is_repeated)))
+        Box::pin(self.resume_creation_for(caller, is_repeated))
     }
 
     fn add_version<'a>(
@@ -273,7 +275,7 @@ impl KeyService for MeshService {
         value: NewValue,
         attributes: Vec<u8>,
     ) -> Reply<'a, Object> {
-        Box::pin(self.in_turn(self.add_version_for(caller, key, last, value, attributes)))
+        Box::pin(self.add_version_for(caller, key, last, value, attributes))
     }
 
     fn set_attributes<'a>(&'a self, caller: &'a Caller, key: KeyId, attributes: Vec<u8>) -> Reply<'a, Object> {

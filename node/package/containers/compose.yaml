@@ -17,7 +17,7 @@ services:
     depends_on: { n1-files: { condition: service_completed_successfully } }
   n1-files:
     <<: *node
-    command: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /mesh.genesis, --name, n1, --zone, aws/eu-west-1a, --mesh-listen, "127.0.0.1:7410", --door-listen, "127.0.0.1:7411"]
+    command: [node, init, --if-new, --plain-key, --dir, /var/lib/keymesh/node, --genesis, /mesh.genesis, --name, n1, --zone, aws/eu-west-1a, --mesh-listen, "127.0.0.1:7410", --door-listen, "127.0.0.1:7411"]
     volumes: ["n1:/var/lib/keymesh", "./mesh.genesis:/mesh.genesis:ro,z"]
 
   n2:
@@ -28,7 +28,7 @@ services:
     depends_on: { n2-files: { condition: service_completed_successfully } }
   n2-files:
     <<: *node
-    command: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /mesh.genesis, --name, n2, --zone, gcp/europe-west4-b, --mesh-listen, "127.0.0.1:7420", --door-listen, "127.0.0.1:7421"]
+    command: [node, init, --if-new, --plain-key, --dir, /var/lib/keymesh/node, --genesis, /mesh.genesis, --name, n2, --zone, gcp/europe-west4-b, --mesh-listen, "127.0.0.1:7420", --door-listen, "127.0.0.1:7421"]
     volumes: ["n2:/var/lib/keymesh", "./mesh.genesis:/mesh.genesis:ro,z"]
 
   n3:
@@ -39,7 +39,7 @@ services:
     depends_on: { n3-files: { condition: service_completed_successfully } }
   n3-files:
     <<: *node
-    command: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /mesh.genesis, --name, n3, --zone, azure/westeurope-1, --mesh-listen, "127.0.0.1:7430", --door-listen, "127.0.0.1:7431"]
+    command: [node, init, --if-new, --plain-key, --dir, /var/lib/keymesh/node, --genesis, /mesh.genesis, --name, n3, --zone, azure/westeurope-1, --mesh-listen, "127.0.0.1:7430", --door-listen, "127.0.0.1:7431"]
     volumes: ["n3:/var/lib/keymesh", "./mesh.genesis:/mesh.genesis:ro,z"]
 
 volumes:

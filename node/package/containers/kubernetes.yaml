@@ -81,7 +81,7 @@ spec:
       initContainers:
         - name: files
           image: localhost/keymesh:0.5.0
-          args: [node, init, --if-new, --dir, /var/lib/keymesh/node, --genesis, /etc/keymesh/mesh.genesis, --name, $(NAME), --zone, aws/eu-west-1a, --mesh-listen, "[::]:7400", --door-listen, "[::]:7401", --hint, "keymesh-0.keymesh:7400", --hint, "keymesh-1.keymesh:7400", --hint, "keymesh-2.keymesh:7400"]
+          args: [node, init, --if-new, --protect-with, passphrase, --passphrase-file, /etc/keymesh-key/passphrase, --dir, /var/lib/keymesh/node, --genesis, /etc/keymesh/mesh.genesis, --name, $(NAME), --zone, aws/eu-west-1a, --mesh-listen, "[::]:7400", --door-listen, "[::]:7401", --hint, "keymesh-0.keymesh:7400", --hint, "keymesh-1.keymesh:7400", --hint, "keymesh-2.keymesh:7400"]
           env: &environment
             - name: NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -97,6 +97,7 @@ spec:
           volumeMounts:
             - { name: data, mountPath: /var/lib/keymesh }
             - { name: genesis, mountPath: /etc/keymesh, readOnly: true }
+            - &passphrase { name: passphrase, mountPath: /etc/keymesh-key, readOnly: true }
       containers:
         - name: node
           image: localhost/keymesh:0.5.0
@@ -122,7 +123,11 @@ spec:
           securityContext: *restricted
           volumeMounts:
             - { name: data, mountPath: /var/lib/keymesh }
+            - *passphrase
       volumes:
+        # Encrypts the nodes' keys, so that a snapshot of their volumes is not enough to act as them.
+        - name: passphrase
+          secret: { secretName: keymesh-key, defaultMode: 0440 }
         - name: genesis
           configMap: { name: keymesh }
   volumeClaimTemplates:

@@ -161,9 +161,9 @@ pub(crate) fn decide_quorum(
     if let Some(fork) = fork {
         node.report_fork(request.tenant, fork);
     }
-    let may_wait = request.receipt.is_for_new_slot() && decided.refusal().is_none();
-    match may_wait.then(|| node.awaited_backup(view, decided.record())).flatten() {
-        Some(why) => decided.postponed(why),
+    let new = request.receipt.new_use().filter(|_| decided.refusal().is_none());
+    match node.awaited_backup(view, decided.record(), new) {
+        Some(wait) => decided.postponed(wait.describe()),
         None => decided,
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod allowance;
 pub(crate) mod audit_search;
 pub mod auditor;
 pub mod conditions;
+pub(crate) mod confirm_versions;
 pub mod console;
 pub mod crash;
 pub mod custodian;
@@ -101,9 +102,19 @@ pub enum Command {
     Stop,
 }
 
+/// What a starting node knows about its place in the mesh.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Departure {
+    #[default]
+    Unchecked,
+    Suspected,
+    NoSign,
+}
+
 /// A running node, shared by the doors and the runtime.
 #[derive(Debug)]
 pub struct Node {
+    pub(crate) departure: watch::Sender<Departure>,
     pub me: NodeId,
     pub mesh: MeshId,
     /// Maximum difference between the clocks of nodes.
@@ -207,6 +218,7 @@ impl Node {
             audit: parts.audit,
             keeper: parts.keeper,
             backups: parts.backups,
+            departure: watch::Sender::default(),
             peers: Peers::default(),
             addresses: parts.addresses,
             listing: Mutex::default(),
@@ -416,6 +428,16 @@ impl Node {
     /// Returns the progress of the continuous backup at each destination.
     pub(crate) fn backup_progress(&self) -> Vec<BackupProgress> {
         self.backups.progress(clock::now().boot.since(self.started))
+    }
+
+    /// Like [`Node::ensure_serving`], for a request that returns a key. It first waits until a starting node has tried its peers.
+    pub(crate) async fn ensure_releasing(&self) -> Result<(), WireError> {
+        let mut departure = self.departure.subscribe();
+        let checked = departure.wait_for(|known| *known != Departure::Unchecked).await.map(|known| *known);
+        if checked.is_ok_and(|known| known == Departure::Suspected) {
+            return Err(WireError::new(Code::Unavailable, "this node may no longer belong to the mesh; ask another"));
+        }
+        self.ensure_serving()
     }
 
     /// Returns an error if no key may currently leave this node.

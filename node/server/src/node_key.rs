@@ -4,7 +4,7 @@
 //!
 //! - **Plain** ([`crate::keyfile`]): the seed of the node's identity. The other secrets are derived from it.
 //! - **Protected** ([`protected_file`]): the seed, a sealing key and a key for the shares on disk, encrypted with a
-//!   passphrase or with a key in a PKCS#11 token ([`protection`]).
+//!   passphrase, which a TPM can keep, or with a key in a PKCS#11 token ([`protection`]).
 //!
 //! A protected file can also contain the secrets without a protection, because a plain file has only the seed.
 //!
@@ -19,6 +19,7 @@ pub(crate) mod protected_file;
 pub mod protection;
 pub(crate) mod rejected_pins;
 pub mod token;
+mod tpm;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};

@@ -167,9 +167,8 @@ fn check_version(model: &Model, node: usize, request: &VersionRequest, now: Wall
     let owner = Owner::of(machine);
     let owns = match facts.keys.get(&request.key) {
         Some(key) => key.keyring == keyring && key.owner.as_ref() == Some(&owner),
-        None => {
-            (1..=8).any(|number| OwnKey { owner: owner.clone(), number }.id(&request.tenant, &keyring) == request.key)
-        }
+        None => (1..=if facts.is_at_level_7 { 64 } else { 8 })
+            .any(|number| OwnKey { owner: owner.clone(), number }.id(&request.tenant, &keyring) == request.key),
     };
     require(owns, "the machine does not own the key")?;
     require(model.key_of(&request.version).is_none_or(|key| key == request.key), "the capsule was made for another key")

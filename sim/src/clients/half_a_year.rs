@@ -124,7 +124,8 @@ pub(super) fn found_mesh(company: &mut Company) -> Kept {
 /// Creates a tenant in which two of ann, bob and eve decide, and returns its only key.
 pub(super) fn found_tenant(company: &mut Company) -> Kept<KeyId> {
     let (admins, both) = (company.with_ids(&["ann", "bob", "eve"]), ["ann", "bob"]);
-    let new = NewTenant { name: TENANT.into(), admins, endorsements: Some(2), ..NewTenant::default() };
+    let new =
+        NewTenant { name: TENANT.into(), admins, endorsements: Some(2), is_disposable: true, ..NewTenant::default() };
     company.create("ann", "tenant create", |env| finish(tenant::create(env, new.clone()), env))?;
     let tenants = |world: &World| -> Vec<_> {
         world.node(0).view().iter().flat_map(|view| view.tenants.keys().copied()).collect()

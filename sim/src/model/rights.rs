@@ -89,6 +89,7 @@ fn needs(body: &Body) -> Needs {
         | Body::AddClient(_) => Needs::AsMany,
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => Needs::AsMany,
         Body::WaiveProof(waiver) if waiver.until.is_some() => Needs::AsMany,
+        Body::WaiveBackup(Some(_)) => Needs::AsMany,
         _ => Needs::One,
     }
 }
@@ -99,7 +100,7 @@ pub(crate) fn widens(body: &Body) -> bool {
         body,
         Body::RemoveAdmin(_) | Body::DisplaceNode(_) | Body::RemoveNode(_) | Body::DeclareLost(_) | Body::Restore(_)
     );
-    needs(body) != Needs::One && !takes_away && !matches!(body, Body::WaiveProof(_))
+    needs(body) != Needs::One && !takes_away && !matches!(body, Body::WaiveProof(_) | Body::WaiveBackup(_))
 }
 
 /// The active denials, by index.
@@ -718,6 +719,7 @@ impl<'s> Rights<'s> {
         let admins = || self.admins_from(proposed()).len();
         let needed = match needs(body) {
             Needs::One => return true,
+            _ if self.is_founders_setting(place) => 1,
             Needs::AsMany if self.is_personal(from.stage, place) => 1,
             Needs::AsMany => self.needed_endorsements(proposed()).min(admins().max(1)),
             Needs::Majority if self.is_founders_choice(place) => 1,
@@ -737,6 +739,23 @@ impl<'s> Rights<'s> {
         matches!(self.log.body(place), Some(Body::AdoptLevel(_)))
             && self.log.author(place) == self.log.author(0)
             && self.log.ancestors(place).places().eq([0])
+    }
+
+    /// Returns true if the founder of a tenant chose a setting directly after level 7.
+    pub(super) fn is_founders_setting(&self, place: usize) -> bool {
+        let is_setting = match self.log.body(place) {
+            Some(Body::RequireBackup(None) | Body::UseMasks(_)) => true,
+            Some(Body::SetEndorsements(number)) => usize::from(*number) == self.needed_endorsements,
+            _ => false,
+        };
+        let adopts = |earlier: usize| {
+            self.is_founders_choice(earlier) && matches!(self.log.body(earlier), Some(Body::AdoptLevel(Level(7..))))
+        };
+        is_setting
+            && matches!(self.log.body(0), Some(Body::TenantGenesis(_)))
+            && self.log.author(place) == self.log.author(0)
+            && self.log.ancestors(place).places().all(|earlier| earlier == 0 || adopts(earlier))
+            && self.log.ancestors(place).places().count() == 2
     }
 
     /// Returns true if the admins adopted this level or a higher one.

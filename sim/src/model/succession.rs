@@ -27,8 +27,16 @@ pub(super) fn of(log: &StatementLog, rights: &Rights<'_>) -> BTreeMap<RootId, De
 pub(super) fn before(log: &StatementLog, rights: &Rights<'_>, block: usize) -> BTreeMap<RootId, Decided> {
     let kinds = ["replace-root", "retire-root"].into_iter();
     let places = kinds.flat_map(|kind| rights.known_of(kind)).filter(|place| rights.counts(*place));
+    // A replacement also waits for the decision about its new root.
+    let since = |place: usize| match log.body(place)? {
+        Body::ReplaceRoot(new) if rights.is_at_level_7() => {
+            let root = log.place(&new.by.into()).filter(|root| rights.counts(*root))?;
+            Some(rights.in_effect_since(place).max(rights.in_effect_since(root)))
+        }
+        _ => Some(rights.in_effect_since(place)),
+    };
     let mut decisions: Vec<(Option<usize>, StatementId, &Body)> =
-        places.filter_map(|place| Some((rights.in_effect_since(place), log.id(place), log.body(place)?))).collect();
+        places.filter_map(|place| Some((since(place)?, log.id(place), log.body(place)?))).collect();
     decisions.retain(|(since, ..)| *since < Some(block));
     decisions.sort_by_key(|(block, id, _)| (*block, *id));
     let mut decided: BTreeMap<RootId, Decided> = BTreeMap::new();

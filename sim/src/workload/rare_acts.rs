@@ -98,7 +98,15 @@ impl Run {
             Body::SetEndorsements(self.tenant_at(node)?.endorsements.max(2)),
             Body::SetName(Renaming { object, name: "billing".into() }),
         ];
-        bodies.iter().try_for_each(|body| self.decide(node, self.document(), body).map(drop))
+        bodies.iter().try_for_each(|body| self.decide(node, self.document(), body).map(drop))?;
+        // A waiver asks for no block, so this cannot wait until it is final.
+        let (document, waiver) =
+            (self.document(), Body::WaiveBackup(Some(self.world.time().plus(Millis::seconds(60)))));
+        if self.tenant_at(node)?.is_in_use(&waiver) {
+            let statements = self.world.sign_together(node, document, &self.signers(node, document), &waiver);
+            self.submit_all(node, &statements)?;
+        }
+        Ok(())
     }
 
     /// Lets a user deactivate a key. The admins then revoke the user's role, and make the key active again.

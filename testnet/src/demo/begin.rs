@@ -1,5 +1,6 @@
 //! From an empty directory to a tenant with a root: founders, nodes, endorsements, key generation (I1, I2).
 
+use std::fs;
 use std::time::Duration;
 
 use super::{AWS, AZURE, DemoState, GCP};
@@ -26,6 +27,10 @@ pub(super) const NODES: Step<DemoState> = Step {
     name: "nodes",
     title: "Five nodes in three clouds are set up and started, each as a separate process",
     run: |demo, report| {
+        let backups = demo.net.dir.join("backups");
+        fs::create_dir(&backups).map_err(TestnetError::io("create", &backups))?;
+        let options = [format!("--backup={}", backups.display()), format!("--backup-to={}", new_holder(demo, "safe")?)];
+        demo.net.nodes.iter_mut().for_each(|node| node.options.extend(options.clone()));
         demo.net.init_nodes()?;
         let took = demo.net.start(&demo.net.all())?;
         for node in &demo.net.nodes {
@@ -79,7 +84,7 @@ pub(super) const TENANT: Step<DemoState> = Step {
     name: "tenant",
     title: "Tenant acme has two admins; a change that needs both waits for the second one",
     run: |demo, report| {
-        let acme = demo.net.create_tenant("acme", &["admin-1", "admin-2"], &[AWS, GCP, AZURE])?;
+        let acme = demo.net.create_tenant_with("acme", &["admin-1", "admin-2"], &[AWS, GCP, AZURE], &[])?;
         report.say(format!("acme is {}", acme.id));
         make_signer(&demo.net.dir)?;
         let certificate = demo.net.dir.join(CERTIFICATE_FILE);
@@ -132,6 +137,28 @@ pub(super) const ROOT: Step<DemoState> = Step {
         Ok(())
     },
 };
+
+pub(super) const HOLDERS: Step<DemoState> = Step {
+    name: "holders",
+    title: "Two recovery holders get shares of the root, and new keys wait for the nodes' backups (I11)",
+    run: |demo, report| {
+        let (acme, hanna, hugo) = (demo.acme()?, new_holder(demo, "hanna")?, new_holder(demo, "hugo")?);
+        let line = ["root", "holders", &hanna, &hugo, "--threshold", "2"];
+        demo.net.run_endorsed(acme, &line)?;
+        let shown = demo.net.text_as("admin-1", &["tenant", "show", "--tenant", &acme.id])?;
+        let wait = shown.lines().find(|line| line.contains("wait for the continuous backups"));
+        promised!(wait.is_some(), "new keys should wait for a backup: {shown}");
+        report.say(wait.unwrap_or_default());
+        report.note("holders", 2);
+        Ok(())
+    },
+};
+
+/// Creates the key of a holder, and returns the path of its card.
+fn new_holder(demo: &DemoState, name: &str) -> Result<String, TestnetError> {
+    let card = demo.net.dir.join(format!("{name}.holder")).display().to_string();
+    demo.net.cli().json(["holder", "new", name, "--out", &format!("{card}-key")]).map(|_| card)
+}
 
 pub(super) const TRUST_REPORT: Step<DemoState> = Step {
     name: "trust-report",

@@ -3,7 +3,7 @@
 use super::fault::Fault;
 use super::life::Life;
 use super::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, NodeState};
-use super::steps::{backups, keys, machines, nodes, people, roots};
+use super::steps::{backups, keys, machines, nodes, people, production, roots};
 
 /// The first machine checks all keys, also those that others own.
 const POLICY: &str =
@@ -13,16 +13,18 @@ pub fn found(life: &mut Life) -> Result<(), Fault> {
     found_mesh(life)?;
     let members = life.model.running_nodes().join(" ");
     let admins = FOUNDERS.map(|name| format!("--admin {name}=people/{name}.key")).join(" ");
-    life.must("ann", &format!("tenant create acme {admins} --endorsements 2 --nodes {members}"))?;
+    for holder in backups::HOLDERS.into_iter().chain(["safe"]) {
+        life.must("ann", &format!("holder new {holder} --out {holder}.holder-key"))?;
+    }
+    let option =
+        if life.model.is_disposable { " --disposable" } else { production::start_backups(life).map(|()| "")? };
+    life.must("ann", &format!("tenant create acme {admins} --nodes {members}{option}"))?;
     for person in FOUNDERS {
         life.must(person, "context set --default-tenant acme")?;
     }
     life.must_agree(&format!("root create --custodians {members} --threshold 2"))?;
     life.must("ann", "root status --wait=90s")?;
     life.read_roots()?;
-    for holder in backups::HOLDERS.into_iter().chain(["safe"]) {
-        life.must("ann", &format!("holder new {holder} --out {holder}.holder-key"))?;
-    }
     roots::name_holders(life)?;
 
     life.net.new_person("ci")?;

@@ -77,7 +77,7 @@ impl fmt::Display for Failure {
 /// # Errors
 /// [`TestnetError`] if a program is missing, or the directory cannot be used.
 pub fn run(settings: &Settings, seed: u64, steps: usize) -> Result<Option<Failure>, TestnetError> {
-    live(settings, Role::First, |model, done| Action::next(seed, steps, model, done))
+    live(settings, Role::First, seed.is_multiple_of(2), |model, done| Action::next(seed, steps, model, done))
 }
 
 /// Runs and prints a script, without the steps that are impossible at their turn.
@@ -85,7 +85,7 @@ pub fn run(settings: &Settings, seed: u64, steps: usize) -> Result<Option<Failur
 /// # Errors
 /// As [`run`].
 pub fn replay(settings: &Settings, script: &Script) -> Result<Option<Failure>, TestnetError> {
-    live(settings, Role::First, script.player())
+    live(settings, Role::First, script.begins_in_production(), script.player())
 }
 
 /// Removes steps from a failure's script while the same check fails at the same kind of step.
@@ -97,7 +97,8 @@ pub fn shrink(settings: &Settings, failure: Failure) -> Result<Failure, TestnetE
     let mut shortest = failure;
     shrink::shorten(shortest.script.0.clone(), SHRINKING_LIVES, |actions| {
         println!("trying {} of {} steps", actions.len(), shortest.script.0.len());
-        let found = live(&settings, Role::Shrinking, Script(actions.to_vec()).player())?;
+        let script = Script(actions.to_vec());
+        let found = live(&settings, Role::Shrinking, script.begins_in_production(), script.player())?;
         let sign = |failure: &Failure| (failure.fault.check, failure.script.last_step());
         let Some(same) = found.filter(|found| sign(found) == sign(&shortest)) else { return Ok(None) };
         shortest = Failure { dir: shortest.dir.clone(), ..same };
@@ -118,12 +119,14 @@ enum Role {
 fn live(
     settings: &Settings,
     role: Role,
+    begins_in_production: bool,
     mut next: impl FnMut(&Model, &Script) -> Option<Action>,
 ) -> Result<Option<Failure>, TestnetError> {
     packages::ensure("cryptsetup", "cryptsetup-bin")?;
     packages::ensure("faketime", "faketime")?;
     let mut life = Life::new(settings, role)?;
     let mut script = Script::default();
+    life.model.is_disposable = !begins_in_production;
     let mut result = founding::found(&mut life).and_then(|()| checks::all(&mut life));
     while result.is_ok() && !life.model.has_ended {
         let Some(action) = next(&life.model, &script) else { break };

@@ -28,6 +28,8 @@ pub(crate) struct Model {
     pub roots: Vec<Root>,
     /// True in the guide's production set-up, where disks wait for continuous backups.
     pub is_production: bool,
+    /// True while keys wait for no backup.
+    pub is_disposable: bool,
     /// True after the disaster that ends a life in that set-up.
     pub has_ended: bool,
     /// The contents of the second tenant, which is the contexts' default.
@@ -36,7 +38,6 @@ pub(crate) struct Model {
     pub has_clients: bool,
     /// True if admins gave up the clients' keys, so that their keyrings cannot be used again.
     pub gave_up_clients: bool,
-    pub has_masks: bool,
     pub has_fleet: bool,
     /// The machines of the fleet, by number.
     pub members: BTreeMap<u32, Member>,
@@ -255,7 +256,6 @@ impl Model {
         });
         self.forget_orphans();
         self.has_clients &= then.has_clients;
-        self.has_masks = then.has_masks;
         self.has_fleet = then.has_fleet;
         self.members.retain(|_, member| backup.versions.contains(&member.version));
         self.awaits_recovery = true;

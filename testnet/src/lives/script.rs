@@ -112,6 +112,10 @@ impl Script {
         self.0.last().map(|action| action.step.name)
     }
 
+    pub(super) fn begins_in_production(&self) -> bool {
+        self.0.first().is_some_and(|first| first.step.name == production::SET_UP)
+    }
+
     /// Returns a function that yields the actions in turn, except those that are impossible then.
     pub(super) fn player(&self) -> impl FnMut(&Model, &Script) -> Option<Action> + use<> {
         let mut actions = self.0.clone().into_iter();

@@ -135,6 +135,11 @@ impl VaultClient {
         found.ok_or_else(|| RequestError::unexpected("the secret has no password"))
     }
 
+    /// Returns the password in the first version of a secret.
+    pub(crate) fn read_first(&self, path: &str) -> Result<String, RequestError> {
+        self.read(&format!("{path}?version=1")).map(|(_, password)| password)
+    }
+
     /// Deletes a secret with all its versions.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ mount /dev/disk/by-id/virtio-data /mnt/nas
 install -d -g backups -m 2770 /mnt/nas/keymesh
 keymesh init ann
 keymesh holder new safe --out safe.holder-key
-keymesh node join mesh.genesis --name n1 --zone own/a --listen 10.0.0.1 --service --start \
+keymesh node join mesh.genesis --name n1 --zone own/a --listen 10.0.0.1 --service --start --plain-key \
     --backup /mnt/nas/keymesh --backup-to safe.holder 2>&1 | grep ReadWritePaths
 soon logged 'is read-only'
 install -m 600 safe.holder /var/lib/keymesh/node

@@ -168,7 +168,8 @@ const FOUNDED: Step<HalfAYear> = Step {
         let proposed = net.propose_admission("olga")?;
         net.endorse_all(&proposed, &["omar"])?;
         net.wait_connected(&net.all(), TIMEOUT)?;
-        let mut line: Vec<String> = ["tenant", "create", "acme", "--endorsements", "2"].map(str::to_owned).into();
+        let mut line: Vec<String> =
+            ["tenant", "create", "acme", "--disposable", "--endorsements", "2"].map(str::to_owned).into();
         for admin in ADMINS {
             net.new_person(admin)?;
             line.push(format!("--admin={admin}={}", net.key_of(admin).display()));

@@ -7,11 +7,9 @@
 
 use std::time::Instant;
 
-use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::api::{Submit, Submitted};
 use keymesh_wire::body::{Body, NewPolicy, Person, Role, RoleGrant, RoleRevocation, Scope};
 use keymesh_wire::ids::{DocumentId, PrincipalId, TenantId};
-use keymesh_wire::sign::Identity;
 use keymesh_wire::statement::CheckedStatement;
 use serde_json::Value;
 
@@ -139,17 +137,12 @@ fn acts(ann: PrincipalId, others: &[PrincipalId]) -> Vec<(&'static str, Body)> {
     ]
 }
 
-/// Reads a user's key from its file.
-fn key(net: &Testnet, name: &str) -> Result<Identity, TestnetError> {
-    let error = |error| TestnetError::Unexpected(format!("cannot read the key file of {name}: {error}"));
-    keyfile::load(&net.key_of(name), KeyKind::Person).map_err(error)
-}
-
 /// Signs a statement as Ann, as if the tenant had no other statements yet, and submits it to a node.
 fn submit_as_on_the_first_day(net: &Testnet, tenant: &Tenant, body: &Body) -> Result<String, TestnetError> {
     let document = DocumentId::from(parsed::<TenantId>(&tenant.id)?);
-    let statement = CheckedStatement::sign(body, Some(document), vec![document.into()], wall_now(), &key(net, "ann")?)
-        .map_err(|error| TestnetError::Unexpected(error.to_string()))?;
+    let statement =
+        CheckedStatement::sign(body, Some(document), vec![document.into()], wall_now(), &net.identity_of("ann")?)
+            .map_err(|error| TestnetError::Unexpected(error.to_string()))?;
     let submit = Submit { statements: vec![statement.bytes().to_vec()], ..Submit::default() };
     let taken: Result<Submitted, _> = net.nodes[0].client()?.post_json("/v1/statements", &submit);
     Ok(taken.map_or_else(|refused| refused.to_string(), |_| "taken".to_owned()))
@@ -160,8 +153,12 @@ const OLD_KEY: Step<OldKeys> = Step {
     title: "Once rights are final, Ann's old key signs as on the first day, when she alone decided, without effect",
     run: |scenario, report| {
         let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
-        let others = [key(net, "bob")?.principal(), key(net, "cem")?.principal(), key(net, "eve")?.principal()];
-        for (what, body) in acts(key(net, "ann")?.principal(), &others) {
+        let others = [
+            net.identity_of("bob")?.principal(),
+            net.identity_of("cem")?.principal(),
+            net.identity_of("eve")?.principal(),
+        ];
+        for (what, body) in acts(net.identity_of("ann")?.principal(), &others) {
             let answer = submit_as_on_the_first_day(net, tenant, &body)?;
             promised!(answer.contains("no right"), "she {what}: {answer}");
             report.say(format!("she {what}: refused, because she has no right to do it"));

@@ -1,5 +1,6 @@
 //! Keys are protected against quantum computers. They open after custodians change, restart, and are destroyed.
 
+use keymesh_wire::suite::Level;
 use serde_json::json;
 
 use super::ScenarioSteps;
@@ -60,7 +61,9 @@ const MESH: Step<PostQuantum> = Step {
     title: "Three custodians, recovery holders, and keys without protection",
     run: |scenario, report| {
         let recovery = &mut scenario.recovery;
-        (recovery::MESH.run)(recovery, report)?;
+        recovery.mesh.net.begin(&["founder"])?;
+        recovery.mesh.use_tenant(recovery.mesh.net.create_tenant_without_masks("acme", &["ann", "bob"], Level(6))?);
+        recovery.set_up(report)?;
         recovery.create_holders(report)?;
         recovery.name_holders(recovery.mesh.tenant()?)?;
         scenario.keys = vec![(recovery.key.clone(), "quorum"), (recovery.mesh.keyring("disks", Some(5))?.1, "leased")];
@@ -70,10 +73,10 @@ const MESH: Step<PostQuantum> = Step {
 
 const PROTECTED: Step<PostQuantum> = Step {
     name: "protected",
-    title: "The admins turn the protection on, and renew the earlier keys",
+    title: "The rise to level 7 turns the protection on, and the admins renew the earlier keys",
     run: |scenario, report| {
         let mesh = &scenario.recovery.mesh;
-        mesh.net.run_endorsed(mesh.tenant()?, &["tenant", "post-quantum", "--protect", "all"])?;
+        mesh.net.run_endorsed(mesh.tenant()?, &["tenant", "upgrade", "--disposable"])?;
         scenario.add_keys("new")?;
         let mesh = &scenario.recovery.mesh;
         let before = mesh.run_as_admin(&["tenant", "post-quantum"])?.value;

@@ -125,6 +125,18 @@ impl Recovery {
         Ok(())
     }
 
+    /// Gives the tenant a root, and an instance with a key.
+    pub(super) fn set_up(&mut self, report: &mut Observed) -> Result<(), TestnetError> {
+        let (net, tenant) = (&self.mesh.net, self.mesh.tenant()?);
+        net.create_root(tenant, &FORMER, 2)?;
+        net.set_up_releases(tenant)?;
+        let took = self.mesh.wait_block(1)?;
+        report.say(format!("rights are final after at most {} ms", took.as_millis()));
+        (_, self.key) = self.mesh.keyring("vault", None)?;
+        self.mesh.enrol("web-1", INSTANCE)?;
+        self.mesh.released(&self.mesh.net.all(), &self.key, "quorum").map(drop)
+    }
+
     /// Names the recovery holders of a tenant, and waits until the custodians have dealt to them.
     pub(super) fn name_holders(&self, tenant: &Tenant) -> Result<(), TestnetError> {
         let net = &self.mesh.net;
@@ -215,20 +227,12 @@ fn text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-pub(super) const MESH: Step<Recovery> = Step {
+const MESH: Step<Recovery> = Step {
     name: "mesh",
     title: "Seven nodes in four clouds, three of them custodians, and an instance with a key",
     run: |scenario, report| {
         scenario.mesh.begin(&["founder"], "acme", &["ann", "bob"])?;
-        let (net, tenant) = (&scenario.mesh.net, scenario.mesh.tenant()?);
-        net.create_root(tenant, &FORMER, 2)?;
-        net.set_up_releases(tenant)?;
-        let took = scenario.mesh.wait_block(1)?;
-        report.say(format!("rights are final after at most {} ms", took.as_millis()));
-        (_, scenario.key) = scenario.mesh.keyring("vault", None)?;
-        scenario.mesh.enrol("web-1", INSTANCE)?;
-        scenario.mesh.released(&scenario.mesh.net.all(), &scenario.key, "quorum")?;
-        Ok(())
+        scenario.set_up(report)
     },
 };
 

@@ -58,6 +58,7 @@ fn the_evaluation_mesh_works_as_printed_and_continues_the_next_day() {
 const PEOPLE: &str = r#"
 export PATH="$PWD/target/debug:$PATH"
 cd /tmp/keymesh
+mkdir bucket
 as() { export KEYMESH_CONTEXT="$PWD/$1.context"; }
 proposals() { keymesh --json pending | grep -o '"statement": "stm_[0-9a-f]*' | cut -d '"' -f 4; }
 "#;
@@ -82,7 +83,9 @@ fn script_of(step: &Value, number: usize) -> String {
                 "keymesh-agent join first.join --disk data.img",
             );
         // The other options name buckets in clouds, and the test `production` has a fleet.
-        let in_background = |(start, _)| format!("{start} --listen 10.0.0.{number} 2> {place}.log &");
+        let in_background = |(start, _)| {
+            format!("{start} --listen 10.0.0.{number} --backup $PWD/bucket --backup-to safe.holder 2> {place}.log &")
+        };
         let command = (command.split_once(" --service").map(in_background).unwrap_or_else(|| command.clone()))
             .replace(&format!("{place}.keymesh.example"), &format!("10.0.0.{number}"))
             .replace("keymesh-agent ", "keymesh-agent --config agent.toml ");

@@ -52,6 +52,8 @@ fn manifests_set_up_nodes_that_can_start() {
     let found = "mesh found --name demo --founder ann=ann.key --endorsements 1 --as ann.key --out mesh.genesis";
     output(keymesh().args(found.split(' ')));
 
+    keymesh_client::keyfile::create_with(&folder.path().join("passphrase"), b"the passphrase of a test")
+        .expect("written");
     for (manifest, nodes) in [(MANIFESTS[0], 3), (MANIFESTS[1], 1)] {
         let text = read(manifest);
         let set_up = arguments(&text, "node");
@@ -65,6 +67,7 @@ fn manifests_set_up_nodes_that_can_start() {
                 "/var/lib/keymesh/node" => node.display().to_string(),
                 "$(NAME)" => "keymesh-0".to_owned(),
                 path if path.ends_with("mesh.genesis") => "mesh.genesis".to_owned(),
+                "/etc/keymesh-key/passphrase" => "passphrase".to_owned(),
                 other => other.to_owned(),
             });
             let arguments: Vec<String> = arguments.collect();

@@ -13,10 +13,12 @@ as() { mkdir -p "$1"; export KEYMESH_CONTEXT="$PWD/$1/context.toml"; }
 typing() { printf '%s\n' $1 '' | script -qec "exec keymesh --timeout=30s ${*:2}" /dev/null; }
 # Agrees to the first change that a command lists. The first attempt only learns the word that confirms it.
 agree() {
-    word=$({ typing '1 no' "$@" || true; } | sed -n 's/.*To agree, type `\([^`]*\)`.*/\1/p; s/.*gave you personally.*/name-holders/p')
-    [ "$word" != name-holders ] || word="dan.holder eve.holder fay.holder $word yes"
+    asked() { { typing "1 $cards no" "$@" || true; } | sed -n 's/.*To agree, type `\([^`]*\)`.*/\1/p; s/.*gave you personally.*/cards/p'; }
+    cards=; word=$(asked "$@")
+    if [[ $word = cards* ]]; then cards='dan.holder eve.holder fay.holder'; word="$cards $(asked "$@" | tail -n 1) yes"; fi
     typing "1 $word" "$@"
 }
+fails_with() { if "${@:2}" &> failed; then echo "$2 succeeded"; exit 1; fi; grep -e "$1" failed || { cat failed; exit 1; }; }
 # Waits until `keymesh status` names this step.
 next_is() {
     for _ in {1..120}; do
@@ -46,9 +48,15 @@ next_is 'nothing is urgent'
 keymesh status --check=warnings
 [ "$(sed -n '/^LOSS OF ONE/,$p' status | grep -c '  yes  ')" = 7 ] || { cat status; exit 1; }
 keymesh person revoke cleo --dry-run 2>&1 | grep 'cannot spare one operator'
-keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
+keymesh tenant show | grep 'new keys wait for the continuous backups of committee 1 to fay'
+keymesh tenant post-quantum --json | grep '"protects": *"all"'
+fails_with 'wrote to .*bucket-2' keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
+restore() { keymesh backup restore "$@" --holder safe.holder-key --dir r1 --name r1 --zone aws/a --mesh-listen 10.0.0.9:1 --door-listen 10.0.0.9:2; }
+fails_with "add --lost $PWD/bucket-2" restore merged.backup
+fails_with 'add --lost all' restore ./*-20*.backup
+restore merged.backup --lost $PWD/bucket-2
 keymesh backup merge bucket-2 --holder safe.holder-key --offline --alone --out alone.backup &> alone
-if grep 'no source is known' alone; then exit 1; fi
+if grep 'no source has' alone; then exit 1; fi
 keymesh node add > options; grep 'like aws-1, azure-1 and gcp-1' options; grep -e "--backup $PWD/bucket-2 --backup-to safe" options
 keymesh person new guest --out guest.key
 keymesh node add --as guest.key > options; if grep bucket options; then echo 'only operators may see them'; exit 1; fi
@@ -59,6 +67,15 @@ if keymesh --node 10.0.0.1:7401 fleet list 2> refused.txt; then echo 'one node c
 grep 'only 1 of 3 nodes answered' refused.txt
 keymesh fleet list | grep web
 as Cleo; keymesh join mesh.invitation --as cleo.key; keymesh root status
+
+# Backups fail, and the nodes restart. The machine's service still gets its first key, but a new disk waits.
+agent() { command keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7480 "$@"; }
+key=$(cryptsetup luksDump --dump-json-metadata web-1/data.img | grep -om 1 'key_[0-9a-f]\{64\}')
+for bucket in bucket-1 bucket-2; do mv $bucket $bucket.away; touch $bucket; done
+for node in aws-1 gcp-1 azure-1; do kill -9 $(cat $node.pid); wait $(cat $node.pid) || true; keymesh run --config $node/node.toml 2> $node.log & done
+agent --wait 120 key get $key --reveal > /dev/null
+fails_with 'cannot write its own.*keymesh backup waive' agent --wait 2 join web.join --disk web-1/second.img
+[ "$(keymesh key list --json | grep -c '\.data-2')" = 0 ]
 "#;
 
 /// Returns the commands of the page with the people who run them, and the command of the nodes once for each node.
@@ -111,7 +128,7 @@ fn twenty_five_commands_lead_to_a_fleet_and_status_names_each_step() {
                     format!("\nagree {arguments}").repeat(changes)
                 )
             }
-            ["tenant", ..] => after("keymesh tenant create NAME --admin ann --admin bob --admin cleo --endorsements 2"),
+            ["tenant", ..] => after("keymesh tenant create NAME --admin ann --admin bob --admin cleo --nodes"),
             ["root", "create"] => after("keymesh root create"),
             ["root", "holders", ..] => after("keymesh root holders"),
             ["apply", ..] => format!("{FILL_IN}\n{command} || [ $? = 7 ]"),

@@ -39,19 +39,22 @@ fn nightly_backup() -> String {
     let commands = page.lines().filter_map(|line| line.strip_prefix("ExecStart")?.split_once('='));
     let commands: Vec<String> = commands
         .map(|(_, command)| {
+            let command = command.trim_start_matches('+').replace("${KEYMESH_UNSEALED}", "unsealed");
             command.replace("/usr/bin/", "").replace("/etc/keymesh/", "").replace("*.backup", "'*.backup'")
         })
         .map(|command| command.replace("/var/lib/keymesh/backups", "backups").replace("/var/lib/keymesh/node", "n1"))
         .collect();
-    assert_eq!(commands.len(), 2, "{commands:?}");
+    assert_eq!(commands.len(), 3, "{commands:?}");
     format!("back_up() {{\n{}\n}}\nmkdir backups", commands.join("\n"))
 }
 
 /// Lets n1 back up continuously, creates a disk whose key no other backup has, and runs the commands for such backups.
 fn continuous_backup() -> String {
     let page = manual::read("continuous-backups.md");
-    let commands = ["Let disks wait for the backup", "Restore and test", "Prune"]
-        .map(|heading| manual::commands(&page, heading).join("\n"));
+    let commands =
+        ["Keys wait for the backup", "Restore and test", "Prune"].map(|heading| manual::commands(&page, heading));
+    // The second block has the ways out.
+    let commands = [&commands[0][..1], &commands[1], &commands[2]].concat();
     format!(
         r#"mkdir continuous
         printf '[backup]\nto = ["../safe.holder"]\ndestinations = ["../continuous"]\n' >> n1/node.toml
@@ -168,7 +171,7 @@ fn a_lost_mesh_is_restored_as_written() {
             "keymesh status | grep '^next: finish the restore'".to_owned(),
             recover,
             "if keymesh status | grep '^next: finish the restore'; then exit 1; fi".to_owned(),
-            "keymesh tenant show | grep 'new key slots wait'; keymesh backup require --off".to_owned(),
+            "keymesh tenant show | grep 'new keys wait'; keymesh backup require --off".to_owned(),
             format!("(cd db-1\n{inform_machines})"),
             format!("machine=r3\n{}", show_history.replace("n5", "r3")),
             ["data.img", "logs.img", "late.img"].map(unlock).join("\n"),
@@ -265,9 +268,10 @@ fn a_restore_without_recovery_holders_ends_and_names_the_loss() {
 fn the_advice_for_a_lost_new_root_leads_to_its_confirmed_loss() {
     const LOSS: &str = r#"
         for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done
-        keymesh root holders dan.holder eve.holder --threshold 2; keymesh root drill
         keymesh keyring create fast --class leased
+        first=$(keymesh root status --json | grep -om 1 'root_[0-9a-f]*')
         keymesh root replace --to '2 of n1 n2 n3' --yes
+        keymesh root holders dan.holder eve.holder --threshold 2 --root $first; keymesh root drill --root $first
         keymesh machine add db-1 --key default/fast/late
         keymesh backup create night.backup --to safe.holder; crash n1 n2 n3; mkdir continuous"#;
     const ADVICE: &str = r#"
@@ -397,7 +401,7 @@ fn a_holder_answers_a_confirmed_recovery_whose_signers_are_no_majority_any_more(
             "for name in safe dan eve; do keymesh holder new $name --out $name.holder-key; done",
             "keymesh root holders dan.holder eve.holder --threshold 2; keymesh root drill",
             "keymesh backup create night.backup --to safe.holder",
-            "keymesh root replace --to '2 of n1 n2 n3' --yes; crash n1 n2 n3",
+            "keymesh root replace --to '2 of n1 n2 n3' --same-holders --yes; crash n1 n2 n3",
             &restored_nodes("night.backup"),
             "keymesh restore r?/invite.json --yes 2>&1 || true",
             "keymesh person new bob --out bob.key; keymesh admin add bob=bob.key",

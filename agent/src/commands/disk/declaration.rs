@@ -96,11 +96,18 @@ impl Declaration {
     }
 
     pub(super) fn remove(&self, common: &Common) -> Result<(), Failure> {
-        ["joined", "join", "json"].into_iter().try_for_each(|ending| files::remove(&self.file(common, ending)))
+        ["copied", "joined", "join", "json"]
+            .into_iter()
+            .try_for_each(|ending| files::remove(&self.file(common, ending)))
     }
 
     pub(super) fn join_file(&self, common: &Common) -> PathBuf {
         self.file(common, "join")
+    }
+
+    /// Returns the file that names the volume with a copy of the directory's files, until their originals are deleted.
+    pub(super) fn copy_note(&self, common: &Common) -> PathBuf {
+        self.file(common, "copied")
     }
 
     /// Returns true if the machine has enrolled with this content of the join file.

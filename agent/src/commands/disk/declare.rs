@@ -70,6 +70,12 @@ pub fn check(common: &Common, new: &Declaration) -> Result<(), Failure> {
     file_system::maker(new.file_system).map(drop)
 }
 
+/// Refuses the first declaration for a directory whose files a blank disk would hide. A boot must not call this, because its services
+/// would then start without any disk.
+pub fn check_files(common: &Common, new: &Declaration) -> Result<(), Failure> {
+    if Declaration::of(common, &new.mount).is_ok() { Ok(()) } else { first_files::ensure_none_hidden(new) }
+}
+
 /// Writes the declaration and starts the units, without waiting for them. `joined` is the result of a complete `join`.
 pub fn declare(common: &Common, new: &Declaration, join_file: &[u8], joined: Option<Report>) -> CommandResult {
     let (mount, before) = (&new.mount, Declaration::of(common, &new.mount).ok());

@@ -74,7 +74,11 @@ pub(super) fn complete(
             Content::Empty => {}
         }
         first_files::fill(mount, &opened, content)?;
-        if content == Content::Copy { remove_label(declared.file_system, &opened) } else { Ok(()) }
+        if content != Content::Copy {
+            return Ok(());
+        }
+        first_files::note_copy(common, declared, device)?;
+        remove_label(declared.file_system, &opened)
     });
     let closed = cryptsetup.close(&name);
     made.and(closed.map_err(Failure::from))?;

@@ -1,17 +1,22 @@
 //! Gives a new file system the label of its directory, and with `--copy-files` the files that the mount will hide.
 //!
-//! The originals stay where they are. They are outdated once a disk has been in use, so its replacement never gets them: a database
-//! would start with old data as if nothing had happened.
+//! The originals are deleted once the copy is mounted, except for a temporary disk. A reinstalled machine has them again, but they are
+//! outdated, so a replacement never gets them: a database would start with old data as if nothing had happened.
 
-use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use keymesh_agent::luks::Cryptsetup;
+use keymesh_agent::volume::read_token;
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::disks::MountPoint;
 
 use super::declaration::Declaration;
 use super::mount_point;
 use super::services::{self, Services};
 use crate::commands::failure::{Failure, Status};
+use crate::commands::options::Common;
 use crate::commands::report::path;
 use crate::commands::{files, programs};
 
@@ -41,20 +46,76 @@ impl Content {
 }
 
 fn hides_files(mount: &MountPoint) -> bool {
-    files::entries(mount.path()).next().is_some() && !mount_point::is_mounted(mount)
+    files::entries(mount.path()).any(|entry| !entry.ends_with("lost+found")) && !mount_point::is_mounted(mount)
 }
 
-/// Says what happens to the files in the directory of a disk that is not mounted.
+/// Says that the mount of a disk hides files, if they are not copied.
 pub(super) fn warning(declared: &Declaration) -> Option<String> {
     let mount = &declared.mount;
-    let stay = "stay on the system's disk, unencrypted unless that is encrypted, too";
-    hides_files(mount).then(|| match declared.copy_files {
-        true => format!("only the first disk gets a copy of the files in {mount}, if it is new; the originals {stay}"),
-        false => format!(
-            "{mount} is not empty; the mount hides its files, which {stay}. --copy-files works only until the first \
-             disk has its file system; later, copy them yourself ({FIND_ORIGINALS})"
-        ),
+    (hides_files(mount) && !declared.copy_files).then(|| {
+        format!(
+            "{mount} is not empty; the mount hides its files, which stay on the system's disk. --copy-files works only until the \
+             first disk has its file system; later, copy them yourself ({FIND_ORIGINALS})"
+        )
     })
+}
+
+/// Refuses to declare a first disk whose empty file system would hide files.
+pub(super) fn ensure_none_hidden(declared: &Declaration) -> Result<(), Failure> {
+    let mount = &declared.mount;
+    if declared.copy_files || declared.loan || !hides_files(mount) {
+        return Ok(());
+    }
+    let is_blank = match declared.target().find()? {
+        Some(attached) => read_token(&Cryptsetup::find()?, &attached.device).is_err(),
+        None => declared.new_disk || declared.temporary_disk,
+    };
+    let text = format!(
+        "{mount} has files, which an empty disk would hide, so that a service starts without its data; add --copy-files, or empty \
+         the directory"
+    );
+    if is_blank { Err(Failure::new(Status::Refused, text)) } else { Ok(()) }
+}
+
+/// Notes that the volume on this device has a complete copy.
+pub(super) fn note_copy(common: &Common, declared: &Declaration, device: &Path) -> Result<(), Failure> {
+    let (note, uuid) = (declared.copy_note(common), Cryptsetup::find()?.header(device)?.uuid);
+    let written = AtomicFile::private(&note, uuid.as_bytes()).and_then(AtomicFile::replace);
+    written.map_err(|error| files::unwritable(&note, &error))
+}
+
+/// Deletes the files below the mount of the volume on this device, if that volume got their copy.
+pub(super) fn delete_originals(common: &Common, declared: &Declaration, device: &Path) -> Result<(), Failure> {
+    let (note, mount) = (declared.copy_note(common), &declared.mount);
+    let Ok(uuid) = fs::read_to_string(&note) else { return Ok(()) };
+    let (Some(parent), Some(name)) = (mount.path().parent(), mount.path().file_name()) else { return Ok(()) };
+    if Cryptsetup::find()?.header(device)?.uuid != uuid || declared.temporary_disk {
+        return files::remove(&note);
+    }
+    // An interrupted attempt leaves its mount.
+    let (_, place) = (unmount(mount), place(mount));
+    fs::create_dir_all(&place).map_err(|error| files::unwritable(Path::new(&place), &error))?;
+    // This shows the directory without the mounts on it, also without later ones.
+    programs::run("mount", "mount", &["--bind", "--make-private", &path(parent), &place])?;
+    let originals = Path::new(&place).join(name);
+    let delete = || -> io::Result<()> {
+        if fs::symlink_metadata(&originals)?.dev() == fs::metadata(mount.path())?.dev() {
+            return Err(io::Error::other("the copy is not mounted"));
+        }
+        let _ = mount_point::set_immutable(&originals, false);
+        let deleted = fs::read_dir(&originals)?.try_for_each(|entry| match entry? {
+            entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
+            entry => fs::remove_file(entry.path()),
+        });
+        let _ = mount_point::set_immutable(&originals, true);
+        deleted
+    };
+    let deleted = delete().map_err(|error| {
+        Failure::other(format!(
+            "cannot delete the unencrypted files that were copied to {mount}: {error}; {FIND_ORIGINALS}"
+        ))
+    });
+    deleted.and(unmount(mount)).and_then(|()| files::remove(&note))
 }
 
 /// Stops the declared services, and fails if another program still has one of the files open.

@@ -75,7 +75,7 @@ pub(super) fn release(mount: &MountPoint) -> Result<(), Failure> {
 
 /// Changes a directory unless it is the root of a mount, which systemd may make it at any time.
 #[allow(unsafe_code)] // The standard library has no `ioctl`.
-fn set_immutable(folder: &Path, is_wanted: bool) -> io::Result<()> {
+pub(super) fn set_immutable(folder: &Path, is_wanted: bool) -> io::Result<()> {
     let file = File::open(folder)?;
     if file.metadata()?.dev() != fs::metadata(folder.join(".."))?.dev() {
         return Ok(());

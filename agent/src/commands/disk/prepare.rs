@@ -19,7 +19,7 @@ use keymesh_wire::time::Millis;
 use serde_json::json;
 
 use super::declaration::Declaration;
-use super::first_files::Content;
+use super::first_files::{self, Content};
 use super::services::Services;
 use super::{file_system, mount_point, state};
 use crate::commands::failure::{Failure, Status};
@@ -50,6 +50,11 @@ pub(super) fn serve(common: &Common, volume: &str) -> CommandResult {
         let declared = Declaration::named(&common, volume)?;
         let pause = match service.attempt(&declared.options(&common), &declared) {
             Ok(Progress::Mounted) => {
+                if let Some(Err(failure)) =
+                    service.offered.as_ref().map(|device| first_files::delete_originals(&common, &declared, device))
+                {
+                    state::warn(volume, &failure.text);
+                }
                 if declared.grow {
                     service.grow(&declared);
                 }

@@ -10,7 +10,6 @@ use clap::Args;
 use keymesh_access::Times;
 use keymesh_agent::luks::header::Header;
 use keymesh_agent::machine_key::{self, MachineKey};
-use keymesh_agent::metadata::NO_DEFAULT_ADDRESSES;
 use keymesh_agent::prompts::clone_check;
 use keymesh_agent::shell;
 use keymesh_agent::volume::key_slots::{self, Owner};
@@ -18,6 +17,7 @@ use keymesh_agent::volume::machine::Machine;
 use keymesh_agent::volume::root::plan::{self, Plan};
 use keymesh_client::keyfile::sealed;
 use keymesh_client::system;
+use keymesh_client::tpm::sealing::{DEVICE, find_device};
 use keymesh_wire::sign::Identity;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -30,10 +30,6 @@ use crate::commands::options::Common;
 use crate::commands::report::{CommandResult, Report, path, print_stderr};
 use crate::commands::settings::Settings;
 
-/// The kernel's device, which lets several programs use the TPM at once.
-const DEVICE: &str = "/dev/tpmrm0";
-/// This environment variable names another device, or the socket of an emulator.
-const OTHER_DEVICE: &str = "KEYMESH_TPM";
 /// This environment variable has the effect of `--without-tpm`.
 const WITHOUT_TPM: &str = "KEYMESH_WITHOUT_TPM";
 
@@ -64,7 +60,7 @@ impl Protection {
 
     /// Returns the TPM for a new key.
     pub(in crate::commands) fn device(self, settings: &Settings) -> Option<PathBuf> {
-        find_tpm().filter(|_| self.wants_tpm(settings))
+        find_device().filter(|_| self.wants_tpm(settings))
     }
 
     /// Refuses the first enrolment with a ticket if its key is plain, or would be.
@@ -74,7 +70,7 @@ impl Protection {
         if !self.wants_tpm(settings) || is_enrolled || sealed::exists(file) {
             return Ok(());
         }
-        let text = match find_tpm() {
+        let text = match find_device() {
             Some(_) if !file.exists() => return Ok(()),
             Some(_) => format!(
                 "{} is not sealed to this machine's TPM, so {RISK}; unless that key has enrolled, remove it and run \
@@ -88,14 +84,6 @@ impl Protection {
         };
         Err(refused(text))
     }
-}
-
-fn find_tpm() -> Option<PathBuf> {
-    // Tests must not use the TPM of the machine that runs them.
-    let usual = || {
-        Some(DEVICE.into()).filter(|device| Path::new(device).exists() && env::var_os(NO_DEFAULT_ADDRESSES).is_none())
-    };
-    std::path::absolute(env::var_os(OTHER_DEVICE).or_else(usual)?).ok()
 }
 
 fn refused(text: impl ToString) -> Failure {
@@ -147,8 +135,8 @@ pub(super) fn seal(common: &Common) -> CommandResult {
     }
     let instance = check_machine(&settings, &file)?;
     if !next_file.exists() {
-        let device =
-            find_tpm().ok_or_else(|| refused(format!("this machine has no TPM ({DEVICE}); give it a virtual one")))?;
+        let device = find_device()
+            .ok_or_else(|| refused(format!("this machine has no TPM ({DEVICE}); give it a virtual one")))?;
         check_root()?;
         sealed::create(&next_file, &Identity::generate(&mut system::randomness()), &device)?;
     }

@@ -14,7 +14,6 @@ use keymesh_client::disks::MountPoint;
 use keymesh_wire::body::{OwnKey, Owner, launcher_of_fleet};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::KeyId;
-use keymesh_wire::limits::OWN_KEYS;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::request::Receipt;
 
@@ -129,33 +128,27 @@ impl NewDisk<'_> {
         Ok(report)
     }
 
-    /// Generates the volume's key. In a fleet, a completed volume keeps its own, because it may have moved to another machine.
+    /// Generates the volume's key. A completed volume keeps its own, because it may have moved to another machine.
     fn own_key(&self, settings: &mut Settings) -> Result<(DiskKey, CheckedKey<NewSlot>), Failure> {
         let (mut joined, disk) = (Joined::read(settings)?, self.target.id()?);
         let creator = Creator::of(settings, self.file);
-        if self.disk.is_temporary {
-            return own_key(settings, &creator, &disk, |_| Ok(false));
-        }
-        if joined.fleet.is_none() {
-            // Once all keys exist, new disks have to share them.
-            let has_room = earlier_key(settings, &joined, creator.instance()?, OWN_KEYS)?.is_none();
-            return own_key(settings, &creator, &disk, |_| Ok(has_room));
+        // A temporary disk keeps its own key, because no other machine gets its volumes.
+        if self.disk.is_temporary && joined.has_number(&disk) {
+            return own_key(settings, &creator, &disk, |_| Ok(true));
         }
         let (history, name) = (History::of(settings, self.target)?, &self.target.name);
         if joined.has_number(&disk) && !history.has_unused_key() {
-            settings.warn(Some(match joined.abandon_key(&disk) {
-                true => format!(
-                    "{name} had another volume, which keeps its key. As long as this machine owns that key, its \
-                     reinstallation needs the approval of admins"
-                ),
-                false => format!(
-                    "{name} shares a key with its previous volume, because this machine has used all {OWN_KEYS} keys. If that \
-                     volume moves to another machine, this one loses the key; replace this machine first"
-                ),
-            }));
+            joined.abandon_key(&disk);
+            settings.warn(joined.fleet.as_ref().map(|_| format!(
+                "{name} had another volume, which keeps its key. As long as this machine owns that key, its reinstallation needs \
+                 the approval of admins"
+            )));
             joined.write(settings)?;
         }
         history.note_unused_key()?;
+        if joined.fleet.is_none() {
+            return own_key(settings, &creator, &disk, |_| Ok(true));
+        }
         // The key of an interrupted attempt has no volume. Skipping it would use up another key each time.
         let (attempted, owns) = (history.attempted_key(), |key| succession::owns(self.common, key));
         let result = own_key(settings, &creator, &disk, |key| {
@@ -254,7 +247,7 @@ pub(super) fn own_key(
         let (instance, number) = (creator.instance()?, joined.reserve_number(disk)?);
         if !is_recorded
             && let Some(key) = earlier_key(settings, &joined, instance.clone(), number)?
-            && (succession::attached_volumes(key) > 0 || (number < OWN_KEYS && may_have_volume(key)?))
+            && (succession::attached_volumes(key) > 0 || may_have_volume(key)?)
         {
             joined.give_up_number(number);
             continue;

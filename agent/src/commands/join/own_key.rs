@@ -43,8 +43,9 @@ fn create(common: &Common, settings: &mut Settings, disk: &str) -> Result<(KeyId
     ensure_possible(settings)?;
     let (config, mut joined) = (common.config_path(), Joined::read(settings)?);
     let _lock = configuration::lock(config)?;
-    // In a fleet, the volume that was here keeps its key, because it may move to another machine.
-    if joined.fleet.is_some() && disk != ROOT && joined.has_number(disk) && joined.abandon_key(disk) {
+    // The volume that was here keeps its key, because it may move to another machine.
+    if disk != ROOT && joined.has_number(disk) {
+        joined.abandon_key(disk);
         joined.write(settings)?;
     }
     let instance = clone_check::instance(settings.config.identity_file().0);

@@ -8,7 +8,9 @@ use super::file::Source;
 use super::{Need, configuration, disk, set_up};
 use crate::commands::boot::images;
 use crate::commands::fleet::options::JoinEvidence;
+use crate::commands::fleet::succession;
 use crate::commands::initramfs::{self, Tool};
+use crate::commands::joined::{Joined, Record as _};
 use crate::commands::options::Common;
 use crate::commands::patience::within_wait;
 use crate::commands::report::{CommandResult, Report};
@@ -27,7 +29,9 @@ pub(super) fn encrypt(common: &Common, source: &Source, evidence: &JoinEvidence)
             let (_lock, (file, _)) = (configuration::lock(common.config_path())?, source.parse()?);
             unattended::prepare(Settings::read(common)?, |settings| {
                 let creator = disk::Creator::of(settings, &file);
-                let (key, got) = disk::own_key(settings, &creator, ROOT, |_| Ok(false))?;
+                let is_member = Joined::read(settings)?.fleet.is_some();
+                let may_have_volume = |key| if is_member { succession::owns(common, key) } else { Ok(true) };
+                let (key, got) = disk::own_key(settings, &creator, ROOT, may_have_volume)?;
                 settings.warn(configuration::add_key(common.config_path(), &key)?);
                 Ok((key.id, got))
             })?;

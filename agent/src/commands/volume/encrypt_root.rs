@@ -11,6 +11,7 @@ pub(in crate::commands) mod unattended;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use clap::Args;
 use keymesh_access::{CheckedKey, NewSlot};
@@ -39,6 +40,7 @@ use crate::commands::key::{get, release_json};
 use crate::commands::options::{Common, NewVolumeKey, WantedKey};
 use crate::commands::report::{CommandResult, Report, path_json, print_stderr};
 use crate::commands::settings::Settings;
+use crate::commands::{files, programs};
 use saved_plan::{delete, folder, unwritten, withdraw, write};
 
 /// Names under `/dev/mapper` for the root; the first free one is used.
@@ -132,7 +134,6 @@ fn prepare(common: &Common, named: Option<&WantedKey>, save: Option<&Path>, dry_
     if key.is_none() {
         own_key::ensure_possible(&settings)?;
     }
-    settings.warn(swap_warning(&root));
     let changes = describe(&root, tool);
     if dry_run {
         let text = format!("{changes}\nNothing was changed");
@@ -160,9 +161,31 @@ fn unsuitable(why: String) -> Failure {
     refused(format!("cannot encrypt the root in place: {why}"))
 }
 
-fn swap_warning(root: &Root) -> Option<String> {
-    let swap = root.plain_swap.as_ref()?.display();
-    Some(format!("the system swaps to {swap}, which stays unencrypted; others can read parts of its memory there"))
+/// Turns unencrypted swap off, now and for later boots, because the root's data would reach it through memory.
+fn end_plain_swap(root: &Root) -> Result<(), Failure> {
+    for swap in &root.plain_swap {
+        let swap_off = || {
+            // systemd names a unit after each name of the device, whether it comes from /etc/fstab or from the partition's type.
+            let links =
+                files::entries(Path::new("/dev/disk")).flat_map(|folder| Vec::from_iter(files::entries(&folder)));
+            let links = links.chain(files::entries(Path::new("/dev/mapper")));
+            let names =
+                links.filter(|link| link.canonicalize().is_ok_and(|device| device == *swap)).chain([swap.clone()]);
+            let escaped = Command::new("systemd-escape").args(["--path", "--suffix=swap"]).args(names).output();
+            let units = escaped.map_err(|error| Failure::other(format!("cannot run systemd-escape: {error}")))?.stdout;
+            let units = String::from_utf8_lossy(&units);
+            programs::run("swapoff", "mount", &["--", &swap.to_string_lossy()])?;
+            programs::run(
+                "systemctl",
+                "systemd",
+                &Vec::from_iter(["mask", "--"].into_iter().chain(units.split_whitespace())),
+            )
+        };
+        swap_off().map_err(|failure| {
+            refused(format!("cannot turn off the unencrypted swap {}: {}; do that first", swap.display(), failure.text))
+        })?;
+    }
+    Ok(())
 }
 
 /// Makes the next restart encrypt the root. `hand_over` gets the recovery passphrase before the plan exists.
@@ -173,6 +196,7 @@ fn carry_out(
     hand_over: impl FnOnce(&Passphrase) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let token = Token::new(fields(settings, key, got)?);
+    end_plain_swap(root)?;
     let boot = root.boot.separate_boot(&root.partition).map_err(|why| {
         Failure::other(format!(
             "cannot give /boot its own partition: {why}; the machine starts as before, so run this command again"
@@ -279,6 +303,9 @@ fn describe(root: &Root, tool: Tool) -> String {
             root.partition.disk.display()
         ),
     };
+    for swap in &root.plain_swap {
+        let _ = write!(now, "the unencrypted swap {} is turned off, and its units are masked; ", swap.display());
+    }
     if root.room == HeaderSpace::Behind {
         let _ = write!(now, "{device} grows by 32 MiB into the free space behind it; ");
     }

@@ -38,6 +38,22 @@ enum ExistingSecret {
     Key(CheckedKey<Opening>),
 }
 
+/// Refuses a file that would be lost with the volume, or with which a snapshot of the machine's disks would open it.
+fn check_place(file: &Path, header: &Header, save: &Path) -> Result<(), Failure> {
+    let machine = Machine::default();
+    let open = machine.opened_from(file, &header.uuid).map(|open| Path::new("/dev/mapper").join(open.name));
+    let place = if open.is_some_and(|open| machine.would_store(&open, save).unwrap_or_default()) {
+        "inside the volume that the passphrase opens"
+    } else if !file.is_file() && machine.would_expose(save) {
+        "on the system's unencrypted disk, whose snapshots would then open the volume"
+    } else {
+        return Ok(());
+    };
+    let text =
+        format!("{} is {place}; save it in memory as /run/recovery.txt, and move it to another machine", path(save));
+    Err(Failure::new(Status::Refused, text))
+}
+
 /// Adds a key slot for a new recovery passphrase, and shows or saves it.
 pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> CommandResult {
     let mut settings = Settings::read(common)?;
@@ -47,16 +63,7 @@ pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> Comma
     if common.json && options.save.is_none() {
         return Err(Failure::new(Status::Usage, "--json needs a file for the recovery passphrase; pass --save FILE"));
     }
-    let machine = Machine::default();
-    if let (Some(save), Some(open)) = (&options.save, machine.opened_from(file, &header.uuid))
-        && machine.would_store(&Path::new("/dev/mapper").join(open.name), save).unwrap_or_default()
-    {
-        settings.warn(Some(format!(
-            "{} is inside the volume that the passphrase opens; copy it elsewhere, or you cannot use it when the mesh \
-             is lost",
-            path(save)
-        )));
-    }
+    options.save.iter().try_for_each(|save| check_place(file, &header, save))?;
     // An earlier run may have been interrupted after it saved the passphrase.
     let saved = options.save.as_deref().map(|save| saved_before(&cryptsetup, file, save)).transpose()?.flatten();
     let saved_slot = saved.as_ref().map(|(slot, _)| *slot);
@@ -102,7 +109,7 @@ pub(super) fn recovery(common: &Common, file: &Path, options: &Options) -> Comma
     slots.record_recovery(&(&passphrase).into(), slot)?;
     let text = match &options.save {
         Some(save) => format!(
-            "{} now also opens with the recovery passphrase in {}; keep a copy away from this machine",
+            "{} now also opens with the recovery passphrase in {}; move that file away from this machine",
             path(file),
             path(save)
         ),

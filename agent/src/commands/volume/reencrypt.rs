@@ -52,7 +52,10 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
         slots.begin_reencryption(&text, others, open.as_deref())?;
     }
     print_stderr(&format!("encrypting all data of {} again; after an interruption, repeat this command", path(file)));
-    cryptsetup.finish_reencryption(file, open.as_deref(), &(&text).into())?;
+    cryptsetup.finish_reencryption(file, open.as_deref(), &(&text).into()).map_err(|error| {
+        let failure = Failure::from(error);
+        Failure { text: format!("{}\n{}", failure.text, outdated_backups(file)), ..failure }
+    })?;
     key_use::reinstall(&slots, &got, fields(&settings, token.key, &got)?)?;
     drop(slots);
     let has_copy = keep_copy(&mut settings, file, token.key, &got);
@@ -66,11 +69,7 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
         ..failure
     })?;
     settings.warn(got.warnings().to_vec());
-    settings.warn(Some(format!(
-        "earlier backups of the mesh no longer open {}, and neither do their copies of its header; unless the nodes back up \
-         continuously, ask an admin to run `keymesh backup create` now",
-        path(file)
-    )));
+    settings.warn(Some(outdated_backups(file)));
     let text = format!(
         "the data of {} has a new key, and all passphrases still open it\nEarlier snapshots keep the old key, and earlier backups \
          of the header no longer fit",
@@ -79,6 +78,14 @@ pub(super) fn reencrypt(common: &Common, file: &Path, key_files: &[PathBuf]) -> 
     let json =
         json!({ "file": path_json(file), "key": token.key, "key_version": got.version(), "header_copy": has_copy });
     Ok(Report::new(text, json, settings.warnings))
+}
+
+fn outdated_backups(file: &Path) -> String {
+    format!(
+        "earlier backups of the mesh no longer open {}, and neither do their copies of its header; unless the nodes back up \
+         continuously, ask an admin to run `keymesh backup create` now",
+        path(file)
+    )
 }
 
 /// Returns the volume's name if it is open. Refuses one in the middle of a part, because a repair would change the data below it.

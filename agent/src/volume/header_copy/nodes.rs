@@ -110,12 +110,16 @@ impl Copies {
         Ok(Outcome { changed, stored: self.change(copy, time_after(last.as_ref()), None)? })
     }
 
-    /// Publishes a removal for a volume that the nearest node has never heard of, and so keeps a copy that the user has stored.
+    /// Publishes a removal for a volume that the nearest node has never heard of, unless any node has a copy that the user has stored.
     ///
     /// # Errors
     /// As [`Copies::store`].
     pub fn announce(&self, copy: &HeaderCopy) -> Result<(), NodePoolError> {
-        if self.last(copy)?.is_some() { Ok(()) } else { self.change(copy, time_after(None), None).map(drop) }
+        let volume = copy.identity(&self.key).principal();
+        if self.last(copy)?.is_some() || self.find_all()?.copies.iter().any(|stored| stored.change.volume == volume) {
+            return Ok(());
+        }
+        self.change(copy, time_after(None), None).map(drop)
     }
 
     /// Returns the copies that any configured node has, so that one node cannot hide one.

@@ -82,6 +82,10 @@ fn a_copy_and_its_removal_count_only_after_a_second_node_has_them() {
     assert_eq!(copies.store_under(&copy, VERSION, &key).expect("stored").stored.nodes().len(), 2);
     assert!(honest.has_copy() && copies.has(&copy, &key).expect("confirmed"));
 
+    *dishonest.last.lock().expect("a lock") = None;
+    copies.announce(&copy).expect("nothing to announce");
+    assert!(honest.has_copy(), "the nearest node cannot have a copy removed by hiding it");
+
     honest.is_up.store(false, Ordering::Relaxed);
     is_unconfirmed(copies.remove(&copy));
     honest.is_up.store(true, Ordering::Relaxed);

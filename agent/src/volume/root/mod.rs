@@ -50,6 +50,7 @@ pub mod room;
 pub mod shrink;
 mod snapshot;
 pub mod survey;
+mod swap;
 
 /// Starts to encrypt the partition `device` as planned, or completes that. Afterwards it is a LUKS volume. `folder`
 /// contains the plan.

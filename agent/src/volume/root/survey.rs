@@ -21,8 +21,8 @@ pub struct Root {
     pub room: HeaderSpace,
     /// The location of `/boot`.
     pub boot: Boot,
-    /// An unencrypted partition that the system swaps to.
-    pub plain_swap: Option<PathBuf>,
+    /// The swap space that would stay unencrypted.
+    pub plain_swap: Vec<PathBuf>,
 }
 
 /// The source of the 32 MiB that the header needs while data is moved.
@@ -94,16 +94,9 @@ impl Root {
             can_shrink(&boot)?;
             HeaderSpace::Inside
         };
-        let plain_swap = plain_swap(&fs::read_to_string("/proc/swaps").unwrap_or_default());
+        let plain_swap = super::swap::plain();
         Ok(Self { partition, file_system, room, boot, plain_swap })
     }
-}
-
-/// Returns a partition in `/proc/swaps` that is neither mapped nor in memory.
-fn plain_swap(swaps: &str) -> Option<PathBuf> {
-    let partitions = swaps.lines().filter(|line| line.split_whitespace().nth(1) == Some("partition"));
-    let mut paths = partitions.filter_map(|line| line.split_whitespace().next());
-    paths.find(|path| !path.starts_with("/dev/dm-") && !path.starts_with("/dev/zram")).map(|path| unescape(path).into())
 }
 
 /// Returns true if `/boot` is a directory of the root's file system.
@@ -161,15 +154,4 @@ pub(super) fn ensure_shrinkable(why: &str, needs: &[(&str, u64)]) -> Result<(), 
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_plain_partitions_count_as_unencrypted_swap() {
-        let swaps = "/dev/dm-1 partition\n/dev/zram0 partition\n/swap file\n/dev/vda3 partition\n";
-        assert_eq!(plain_swap(swaps), Some("/dev/vda3".into()));
-    }
 }

@@ -91,10 +91,9 @@ pub(super) fn activate_with<R: 'static>(
     let is_operator = state.admins.contains_key(&signer.principal());
     unrecoverable.iter().for_each(|root| env.warn(WarningKind::LossOfKeys, root.loss()));
     upgraded.values().for_each(|upgrade| env.progress(format_args!("NOTE: {upgrade}")));
-    let mut unread = if unrestored.is_empty() { Vec::new() } else { super::destinations::noted_unread(env) };
-    unread.extend(unknown_to(env, &held.document, &cards));
-    unread.iter().for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
-    let is_asked = !lost.is_empty() || !upgraded.is_empty() || !unread.is_empty();
+    let doubt = unknown_to(env, &held.document, &cards);
+    doubt.iter().for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
+    let is_asked = !lost.is_empty() || !upgraded.is_empty() || doubt.is_some();
     let impact = if is_asked { [lost, vec![NOT_A_TEST.to_owned()]].concat() } else { Vec::new() };
     let of_mesh = planned_restore(&held.document, &cards, RestoreRules::Present, &signer.principal());
     Ok(Draft::with(held).changes(of_mesh).changes(planned).warn(impact).step(move |env, held| {

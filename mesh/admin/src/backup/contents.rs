@@ -28,7 +28,7 @@ pub enum Item<'i> {
 /// Reads the first entry of a backup.
 pub fn begin(backup: &mut BackupReader) -> Result<Beginning, AdminError> {
     match backup.next_record()? {
-        Some(Record::Begin { mesh, time, expected, .. }) => Ok(Beginning { mesh, time, expected }),
+        Some(Record::Begin { mesh, time, expected, unread, .. }) => Ok(Beginning { mesh, time, expected, unread }),
         Some(_) | None => Err(backup.invalid("its first entry is missing")),
     }
 }
@@ -129,7 +129,7 @@ mod tests {
             let (document, node, digest) = (mesh.id(), key_of("n1").principal(), HEXLOWER.encode(&mesh.shown_digest()));
             let (time, version, expected) = (WallTime(0), String::new(), Vec::new());
             let records = [
-                Record::Begin { mesh: document.into(), time, version, level: EVERY_DOCUMENT, expected },
+                Record::Begin { mesh: document.into(), time, version, level: EVERY_DOCUMENT, expected, unread: None },
                 Record::Document { document, node, digest, audit: None, is_outdated },
                 Record::Statement { envelope: mesh.graph().entries()[0].statement.bytes().to_vec() },
             ];

@@ -68,7 +68,14 @@ pub fn write<'e>(
     let expected: Vec<TenantId> = tenants.keys().copied().collect();
     let mut backup = BackupWriter::create(file, &recipients)?;
     let version = env!("CARGO_PKG_VERSION").to_owned();
-    backup.add(Record::Begin { mesh: source.mesh, time, version, level: LEVEL, expected: expected.clone() })?;
+    backup.add(Record::Begin {
+        mesh: source.mesh,
+        time,
+        version,
+        level: LEVEL,
+        expected: expected.clone(),
+        unread: None,
+    })?;
     let (mut documents, mut unreadable, mut holders) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     for (document, doors) in places {
         match source.read(document, &doors)? {
@@ -90,7 +97,7 @@ pub fn write<'e>(
         }
     }
     let bytes = backup.finish()?;
-    let beginning = Beginning { mesh: source.mesh, time, expected };
+    let beginning = Beginning { mesh: source.mesh, time, expected, unread: None };
     let mut report = BackupReport {
         unreadable_tenants: Some(unreadable.len()),
         without_hybrid_key: recipients.iter().filter(|one| one.hybrid.is_none()).map(|one| one.name.clone()).collect(),

@@ -2,42 +2,63 @@
 //!
 //! A source can be a copy under any name, so each list says which destination it was written to. One node can list any place, so
 //! commands only name these places, and never contact them.
+//!
+//! Keys cannot be added after a restore. So a merged file names what it lacks, and sets up no node until that is declared lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_mesh::state::Document;
 use keymesh_wire::backup::segment::{Entry, RunId, Series};
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::printable::shell_word;
 
 use super::history::History;
-use crate::session::env::Env;
-use crate::session::holder_exchange::{read, write};
-use crate::text::format::{list_words, printable};
+use crate::error::{AdminError, ErrorKind};
+use crate::text::format::printable;
 
 /// The maximum number of places in one list.
 const MAX_PLACES: usize = 16;
+/// The maximum number of places that a file names.
+const MAX_UNREAD: usize = 24;
 /// The maximum length of a place.
 const MAX_CHARACTERS: usize = 512;
 
-/// The extension of the file next to the context that has the last merge's unread destinations.
-const NOTE: &str = "unread";
-/// The maximum size of that file.
-const MAX_NOTE_BYTES: usize = 4 * 1024 * 1024;
+/// The name that stands for every destination, also for those that no list names.
+pub const ALL: &str = "all";
 
-/// Notes the destinations that a merge has not read, so that a restore from this computer asks about them. The format of a backup
-/// has no place for that.
-pub(super) fn note_unread(env: &Env, unread: &[String]) {
-    let Ok(path) = env.context_path().map(|context| context.with_extension(NOTE)) else { return };
-    // The merge has printed them already.
-    if unread.is_empty() || write(&path, &unread, true).is_err() {
-        let _ = std::fs::remove_file(path);
+/// The name that stands for the destinations of nodes that a later restore has set up.
+pub(super) const LATER: &str = "later";
+
+/// Returns an error if a backup may lack keys that a destination has, unless the user has declared that one `lost`. `unread` is from the
+/// file's beginning.
+pub fn ensure_read(unread: Option<&[String]>, is_backup_required: bool, lost: &[String]) -> Result<(), AdminError> {
+    let unknown = [ALL.to_owned()];
+    let unread = unread.unwrap_or(if is_backup_required { &unknown } else { &[] });
+    let left = Vec::from_iter(unread.iter().filter(|place| !is_among(place, lost)).map(|place| describe(place)));
+    if left.is_empty() {
+        return Ok(());
     }
+    Err(AdminError::new(
+        ErrorKind::Refused,
+        format!("keys cannot be added after a restore, and {}", left.join(". Also, ")),
+    ))
 }
 
-/// Returns the warnings from [`note_unread`].
-pub(super) fn noted_unread(env: &Env) -> Vec<String> {
-    env.context_path()
-        .and_then(|context| read(&context.with_extension(NOTE), MAX_NOTE_BYTES, "a note"))
-        .unwrap_or_default()
+/// Says that a place was not read, and what to do.
+pub(super) fn describe(place: &str) -> String {
+    let lacking = match place {
+        ALL => "no continuous backup was read, although keys wait for one".to_owned(),
+        LATER => "no source knows the nodes in the context, so the backup of a later restore may be missing".to_owned(),
+        place => format!("no source has all backups that nodes wrote to {place}"),
+    };
+    printable(&format!(
+        "{lacking}. It may have newer keys, so give it to `keymesh backup merge`, too. If it is lost, add --lost {}",
+        shell_word(place)
+    ))
+}
+
+fn is_among(place: &str, lost: &[String]) -> bool {
+    lost.iter().any(|named| named == ALL || named.trim_end_matches('/') == place.trim_end_matches('/'))
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +67,8 @@ pub(super) struct Destinations {
     lists: BTreeMap<NodeId, (RunId, Vec<String>)>,
     /// The places whose copy of a node's list was read.
     read: BTreeSet<(NodeId, String)>,
+    /// The places that merged files lack; `None` without such a file.
+    lacking_in_files: Option<BTreeSet<String>>,
 }
 
 impl Destinations {
@@ -62,32 +85,52 @@ impl Destinations {
         }
     }
 
-    pub(super) fn has_lists(&self) -> bool {
-        !self.lists.is_empty()
+    /// Adds what the beginning of a backup file says.
+    pub(super) fn add_file(&mut self, unread: Option<Vec<String>>) {
+        if let Some(unread) = unread {
+            self.lacking_in_files.get_or_insert_default().extend(unread);
+        }
     }
 
-    /// Describes each place that a member of the mesh has listed, and that was not read. A file has no lists, so without any
-    /// list the result of the last merge still applies.
-    pub(super) fn unread(&self, env: &Env, history: &History) -> Vec<String> {
+    /// Returns the places that members of the mesh have listed, or that a file lacks, unless they were read or are `lost`.
+    /// `is_outdated` is true if the history knows none of the nodes that the user knows.
+    pub(super) fn unread(&self, history: &History, is_outdated: bool, lost: &[String]) -> Vec<String> {
+        let documents = || history.documents.iter().map(|folded| &folded.document);
+        let mesh = documents().find_map(Document::mesh);
+        let lists = self.lists.iter().filter(|(node, _)| mesh.is_some_and(|mesh| mesh.nodes.contains_key(*node)));
+        let listed = lists.flat_map(|(node, (_, places))| places.iter().map(|place| (*node, place.clone())));
+        let mut unread: BTreeSet<String> =
+            listed.filter(|one| !self.read.contains(one)).map(|(_, place)| place).collect();
         if self.lists.is_empty() {
-            return noted_unread(env);
+            let is_required = documents().filter_map(Document::tenant).any(|tenant| tenant.required_backup.is_some());
+            unread = self
+                .lacking_in_files
+                .clone()
+                .unwrap_or_else(|| is_required.then(|| ALL.to_owned()).into_iter().collect());
+        } else {
+            let is_read = |place: &&String| {
+                [ALL, LATER].contains(&place.as_str()) || self.read.iter().any(|(_, read)| read == *place)
+            };
+            unread.extend(self.lacking_in_files.iter().flatten().filter(|place| !is_read(place)).cloned());
         }
-        let mesh = history.documents.iter().find_map(|folded| folded.document.mesh());
-        let mut listed_by: BTreeMap<&String, BTreeSet<NodeId>> = BTreeMap::new();
-        for (node, (_, places)) in
-            self.lists.iter().filter(|(node, _)| mesh.is_some_and(|mesh| mesh.nodes.contains_key(*node)))
-        {
-            for place in places.iter().filter(|place| !self.read.contains(&(*node, (*place).clone()))) {
-                listed_by.entry(place).or_default().insert(*node);
-            }
-        }
-        let describe = |(place, nodes): (&String, BTreeSet<NodeId>)| {
-            let nodes = list_words(&history.names.sorted(&nodes));
-            printable(&format!(
-                "no source is known to have the backups of {nodes} at {place}. That destination may have newer keys, and they \
-                 cannot be added after a restore; merge it, too, unless it is lost"
-            ))
+        unread.extend(is_outdated.then(|| LATER.to_owned()));
+        unread.into_iter().filter(|place| !is_among(place, lost)).take(MAX_UNREAD).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_unread_place_has_to_be_declared_lost() {
+        let unread = ["s3://one/".to_owned(), LATER.to_owned()];
+        let check = |lost: &[&str]| {
+            ensure_read(Some(&unread), true, &Vec::from_iter(lost.iter().map(|&place| place.to_owned())))
         };
-        listed_by.into_iter().map(describe).collect()
+        assert!(check(&["s3://one"]).is_err_and(|error| error.to_string().contains("--lost later")));
+        assert!(check(&[LATER]).is_err_and(|error| error.to_string().contains("s3://one")));
+        assert!(check(&["s3://one", LATER]).is_ok() && check(&[ALL]).is_ok());
+        assert!(ensure_read(None, true, &[]).is_err() && ensure_read(None, false, &[]).is_ok());
     }
 }

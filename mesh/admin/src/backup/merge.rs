@@ -59,6 +59,8 @@ pub struct Choices {
     pub follow: Vec<StatementId>,
     /// The tenants to ignore.
     pub without: Vec<TenantId>,
+    /// The destinations of continuous backups that no longer exist, or `all`.
+    pub lost: Vec<String>,
     /// The new nodes of a restore that has begun. It is ignored, with everything after it.
     pub before_restore_on: BTreeSet<NodeId>,
 }
@@ -78,19 +80,24 @@ pub struct Merge {
 
 /// Writes the union of all sources to the new file `out`. A source that fails makes the report incomplete, but stops nothing.
 pub fn write(env: &Env, merge: &Merge, out: &Path) -> Result<MergeReport, AdminError> {
-    write_file(env, merge, out).map(|(checked, _)| checked.merged)
+    write_checked(env, merge, out, Purpose::Test).map(|checked| checked.merged)
 }
 
-/// Like [`write`], for a file that the user may restore. Also reports what a restore would lose.
+/// The use of a merged file.
 #[doc(hidden)]
-pub fn write_for_restore(env: &Env, merge: &Merge, out: &Path) -> Result<CheckedMerge, AdminError> {
-    let (checked, unread) = write_file(env, merge, out)?;
-    destinations::note_unread(env, &unread);
-    Ok(checked)
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// An unread destination is a failure.
+    Restore,
+    /// An unread destination is a warning.
+    Test,
+    /// Other destinations are left out on purpose.
+    TestAlone,
 }
 
-/// Also returns the warnings about unread destinations.
-fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec<String>), AdminError> {
+/// Like [`write`], and also reports what a restore would lose.
+#[doc(hidden)]
+pub fn write_checked(env: &Env, merge: &Merge, out: &Path, purpose: Purpose) -> Result<CheckedMerge, AdminError> {
     [out].into_iter().chain(merge.audit.as_deref()).try_for_each(ensure_new)?;
     let recipients = all_recipients(merge)?;
     let mut backup = BackupWriter::create(out, &recipients)?;
@@ -105,7 +112,16 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
     let time = history.documents.iter().filter_map(|folded| folded.reach).min().or_else(|| last_block_time(&history));
     let (mesh, time, version) =
         (history.mesh, time.unwrap_or_default().min(env.now()), env!("CARGO_PKG_VERSION").to_owned());
-    backup.add(Record::Begin { mesh, time, version, level: LEVEL, expected: expected.clone() })?;
+    let doubt = history.documents.first().and_then(|mesh| previous_nodes::unknown_to(env, &mesh.document, &[]));
+    let unread = union.destinations.unread(&history, doubt.is_some(), &merge.choices.lost);
+    backup.add(Record::Begin {
+        mesh,
+        time,
+        version,
+        level: LEVEL,
+        expected: expected.clone(),
+        unread: Some(unread.clone()),
+    })?;
     let documents = history.documents.iter().map(|folded| save(&mut backup, folded, &union));
     let documents = documents.collect::<Result<Vec<_>, _>>()?;
     if let Some(path) = &merge.audit {
@@ -113,17 +129,19 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
     }
     let bytes = backup.finish()?;
 
-    let unread = union.destinations.unread(env, &history);
-    // The gaps of an earlier merge do not apply to destinations that this one reads directly.
-    if union.destinations.has_lists() || !merge.sources.iter().all(|source| matches!(source, Source::Segments(_))) {
-        warnings.extend(unread.iter().cloned());
+    let unread_places = unread.iter().map(|place| destinations::describe(place));
+    match purpose {
+        Purpose::Restore => failures.extend(unread_places),
+        Purpose::Test => warnings.extend(unread_places),
+        Purpose::TestAlone => {}
     }
-    warnings.extend(history.documents.first().and_then(|mesh| previous_nodes::unknown_to(env, &mesh.document, &[])));
+    warnings.extend(doubt);
     warnings.extend(gaps(&union, &history));
     warnings.extend(history.warnings.iter().cloned());
     failures.extend(incomplete(&history));
     warnings.extend(history.documents.iter().filter_map(|folded| rejected_versions(&folded.document, &union)));
-    let mut backup = BackupReport::new(out, Beginning { mesh, time, expected }, documents, env.now());
+    let mut backup =
+        BackupReport::new(out, Beginning { mesh, time, expected, unread: Some(unread) }, documents, env.now());
     backup.missing.iter_mut().for_each(|missing| missing.cause = MissingCause::NoSource);
     let is_missing = |tenant: &&TenantId| history.documents.iter().all(|one| one.document.id() != (**tenant).into());
     backup.unreadable_tenants = Some(unreadable.iter().filter(is_missing).count());
@@ -135,7 +153,7 @@ fn write_file(env: &Env, merge: &Merge, out: &Path) -> Result<(CheckedMerge, Vec
     let has_segments = union.parts.iter().any(|part| part.run.is_some());
     let cutoffs = history.documents.iter().filter(|_| has_segments).map(cutoff::of).collect();
     let merged = MergeReport { sources: sources(&union, &history), cutoffs, failures, warnings, audit, backup };
-    Ok((CheckedMerge::new(merged, unrecoverable_versions(&union, &history, env.now())), unread))
+    Ok(CheckedMerge::new(merged, unrecoverable_versions(&union, &history, env.now())))
 }
 
 /// Returns the versions that recovery holders cannot open, except those that admins gave up.
@@ -231,7 +249,8 @@ impl Gathered {
     /// Adds a backup file up to its first damage.
     fn add_file(&mut self, path: &Path, secrets: &[HolderSecret]) -> Result<(), AdminError> {
         let mut backup = BackupReader::open_with_any(path, secrets)?;
-        let Beginning { mesh, time, expected } = contents::begin(&mut backup)?;
+        let Beginning { mesh, time, expected, unread } = contents::begin(&mut backup)?;
+        self.union.destinations.add_file(unread);
         self.expected.extend(expected);
         let mut part = None;
         while let Some(record) = backup.next_record()? {

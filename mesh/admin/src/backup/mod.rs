@@ -9,7 +9,8 @@ mod audit_records;
 pub mod contents;
 pub mod create;
 mod cutoff;
-mod destinations;
+#[doc(hidden)]
+pub mod destinations;
 pub mod file;
 pub(crate) mod freshness;
 mod history;

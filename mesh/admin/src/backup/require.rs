@@ -1,21 +1,31 @@
-//! Lets new key slots wait until continuous backups have their keys.
+//! Names the continuous backup that new keys wait for, or lets them wait for none.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use keymesh_advisor::words::required_backup;
+use keymesh_advisor::words::{PRICE_OF_NO_BACKUP, required_backup};
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::body::{BackupRequirement, Body};
+use keymesh_wire::ids::{BlobHash, NodeId};
+use keymesh_wire::time::Millis;
 use serde_json::json;
 
 use super::create::recipients;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::recovery_sets::unrecoverable_roots;
+use crate::report::status::conditions::observations;
 use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
+use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
+use crate::session::node_reports::query_nodes;
+use crate::session::partial_tenant::{PartialTenant, excerpts};
+use crate::session::{clock, level_gate};
+use crate::text::time::moment;
 
-/// Proposes to require backups to the recipient with this `card`, or none. Committees are counted from 1.
+/// Proposes to require backups to the recipient with this `card`. Without one, declares the tenant disposable. Committees are counted
+/// from 1.
 pub fn require(env: &Env, card: Option<&Path>, committee: Option<u8>) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
@@ -23,11 +33,65 @@ pub fn require(env: &Env, card: Option<&Path>, committee: Option<u8>) -> Result<
     changes.add(env, &Body::RequireBackup(required.clone()))?;
     Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
         let verb = if sent.is_effective() { "wait" } else { "are proposed to wait" };
-        let backup = required.as_ref().map_or_else(|| "no backup".to_owned(), required_backup);
-        let next = "Next: check `keymesh status`. New disks wait as long as too few nodes back up to this recipient";
-        let outcome = sent.outcome(format!("new key slots {verb} for {backup}")).lines(required.as_ref().map(|_| next));
-        outcome.facts(json!({ "required_backup": required }))
+        let (backup, next) = match &required {
+            Some(required) => (
+                required_backup(required),
+                "Next: check `keymesh status`. New disks wait as long as too few nodes back up to this recipient"
+                    .to_owned(),
+            ),
+            None => ("no backup".to_owned(), format!("This makes the tenant disposable; {PRICE_OF_NO_BACKUP}")),
+        };
+        sent.outcome(format!("new keys {verb} for {backup}")).line(next).facts(json!({ "required_backup": required }))
     }))
+}
+
+/// Proposes that keys wait for no backup for as long as this `lasts`. Without a time, ends that, which one admin can do.
+pub fn waive(env: &Env, lasts: Option<Millis>) -> Result<Plan, AdminError> {
+    let longest = BackupRequirement::LONGEST_WAIVER;
+    if lasts.is_some_and(|lasts| lasts == Millis(0) || lasts > longest) {
+        return Err(AdminError::usage(format!("a waiver lasts from a second to {longest}"))
+            .hint("pass another time with --for"));
+    }
+    // The statement has to build on all earlier waivers.
+    let part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
+    level_gate::ensure_rule(part.tenant(), Rule::KEYS_WAIT_FOR_BACKUPS)
+        .map_err(|error| error.hint("until then, `keymesh backup require --off` ends the wait"))?;
+    if lasts.is_some() && excerpts::whole(part.tenant())?.is_disposable {
+        return Err(AdminError::usage("the tenant is disposable, so its keys wait for no backup"));
+    }
+    let until = lasts.map(|lasts| clock::now(env).map(|now| now.plus(lasts))).transpose()?;
+    let mut changes = ChangeSet::on_part(env, part)?;
+    changes.add(env, &Body::WaiveBackup(until))?;
+    let impact =
+        until.map(|until| format!("WARNING: until {}, keys wait for no backup; {PRICE_OF_NO_BACKUP}.", moment(until)));
+    Ok(Draft::of(env, changes).warn(Vec::from_iter(impact)).send(NodeSelection::All, move |_, sent| {
+        let verb = sent.report().verb();
+        let what = match until {
+            Some(until) => format!("the backup of new keys {verb} waived until {}", moment(until)),
+            None => format!("the waiver of the backup {verb} ended"),
+        };
+        sent.outcome(what).facts(json!({ "until": until }))
+    }))
+}
+
+/// Returns the backup that the custodians of a root write to one of these cards, in the order of the cards. Operators choose the
+/// recipients, so only those count whose cards the admin has.
+pub(crate) fn written(env: &Env, tenant: &TenantState, root: &Root, cards: &[PathBuf]) -> Option<BackupRequirement> {
+    let seen = observations(&query_nodes(env).ok()?.1);
+    let writes = |node: &NodeId, recipient: &BlobHash| {
+        seen.backups.get(node).into_iter().flatten().any(|one| one.recipients.iter().any(|all| all.contains(recipient)))
+    };
+    let mut committees = Vec::from_iter((0u8..).zip(&root.committees).map(|(place, one)| (place, &one.spec)));
+    committees.retain(|(_, spec)| spec.quorum().to_open() >= 2);
+    committees.sort_by_key(|(_, spec)| {
+        !spec.members.iter().all(|node| tenant.nodes.get(node).is_some_and(|placed| placed.own))
+    });
+    cards.iter().find_map(|card| {
+        committees.iter().find_map(|(place, spec)| {
+            let required = of_card(card, *place).ok()?;
+            spec.members.iter().any(|node| writes(node, &required.recipient)).then_some(required)
+        })
+    })
 }
 
 /// Returns the requirement, if machines could meet it.
@@ -53,6 +117,10 @@ fn requirement(tenant: &TenantState, card: &Path, committee: Option<u8>) -> Resu
             root.warning()
         )));
     }
+    of_card(card, place)
+}
+
+fn of_card(card: &Path, place: u8) -> Result<BackupRequirement, AdminError> {
     let recipient = recipients(&[card.to_owned()])?.remove(0);
     let hybrid = recipient.hybrid.ok_or_else(|| {
         AdminError::usage(format!("{} is the card of an earlier version", card.display()))

@@ -95,9 +95,10 @@ fn cutoffs(env: &Env, mut merge: Merge, invites: &[PathBuf]) -> Result<Vec<Cutof
     merge.choices.before_restore_on = nodes.iter().map(|node| node.card.node).collect();
     let mut gathered = Gathered::read(env, &merge);
     let history = gathered.fold(env, &merge.choices)?;
-    let unread = gathered.union.destinations.unread(env, &history);
-    destinations::note_unread(env, &unread);
-    gathered.failures.iter().chain(&unread).for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
+    // The context may have the new nodes by now.
+    let unread = gathered.union.destinations.unread(&history, false, &merge.choices.lost);
+    destinations::ensure_read(Some(&unread), true, &[])?;
+    gathered.failures.iter().for_each(|doubt| env.warn(WarningKind::LossOfKeys, doubt));
     let doors: Vec<_> = nodes.into_iter().flat_map(|node| node.doors).collect();
     wait_for_start(env, &doors);
     let mut cutoffs = Vec::new();

@@ -399,7 +399,7 @@ fn a_destination_that_a_member_has_listed_is_named_until_a_source_has_its_conten
     list("stranger", 10, &["/east", "/trap"]);
     let (report, ..) = world.merge(&[]).expect("merged");
     assert!(
-        report.backup.complete && matches!(&report.warnings[..], [one] if one.contains("n1 at /west")),
+        report.backup.complete && matches!(&report.warnings[..], [one] if one.contains("--lost /west")),
         "{report:?}"
     );
     list("n1", 11, &["/west", "/east"]);

@@ -1,7 +1,7 @@
 //! The keys that a rotation of many keys only lists, because a generated version would make data unreadable.
 //!
 //! Keys that programs read are not among them. keymesh cannot distinguish a program's password from another key, and
-//! leaving such keys out would keep stolen ones in use. Programs name a version instead.
+//! leaving such keys out would keep stolen ones in use. Their agents keep a version instead.
 
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Key;

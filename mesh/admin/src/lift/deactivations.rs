@@ -58,6 +58,32 @@ pub fn by_author(env: &Env, text: &str) -> Result<Plan, AdminError> {
     }))
 }
 
+/// Proposes to turn the deactivations of one key into suspensions, whatever rights their authors have.
+pub(super) fn of_key(env: &Env, mut changes: ChangeSet, key: KeyId) -> Result<Plan, AdminError> {
+    let (document, path) = (&changes.held.document, printable(&key_path(changes.held.tenant(), &key)));
+    let statements = document.graph().entries().iter().map(|entry| &entry.statement);
+    let of_key = statements.filter(|one| matches!(one.body(), Some(Body::SetKeyState(change)) if change.key == key));
+    let authors: BTreeSet<PrincipalId> = of_key.map(|one| one.author()).collect();
+    let undo = |author: PrincipalId| {
+        let own = in_force(document, &author).into_iter().filter(|(_, of)| *of == key).map(|(statement, _)| statement);
+        let own = Vec::from_iter(own.take(LIFT_TARGETS));
+        (!own.is_empty()).then(|| Body::UndoDeactivations(Deactivations::new(author, own)))
+    };
+    for undoing in Vec::from_iter(authors.into_iter().filter_map(undo)) {
+        changes.add(env, &undoing)?;
+    }
+    let impact = vec![
+        format!("turn the end of key {path} into a suspension"),
+        "It may have been ended for a good reason.".to_owned(),
+    ];
+    Ok(Draft::of(env, changes).warn(impact).send(NodeSelection::All, move |_, sent| {
+        let what = format!("the end of key {path} {} turned into a suspension", sent.report().verb());
+        let next =
+            "Once this is in effect, repeat this command to use the key again. If it may be known, rotate it then";
+        sent.outcome(what).line(next).facts(json!({ "keys": [key] }))
+    }))
+}
+
 /// Returns the deactivations by an author that are not undone, with their keys, ordered so that all admins propose the same.
 pub(crate) fn in_force(document: &Document, author: &PrincipalId) -> BTreeSet<(StatementId, KeyId)> {
     let (authority, undone) = (document.authority(), undone(document));

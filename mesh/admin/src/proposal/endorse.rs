@@ -23,7 +23,7 @@ use crate::node::remove;
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::outcome::{PROVISIONAL, SentReport, StatementStatus};
 use crate::report::pending::{PendingProposal, lost_right_words};
-use crate::session::abandoned_restores;
+use crate::root::replace;
 use crate::session::change_set::{BaseState, ChangeSet, SubmitReport, name_of, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::denial_journal::replay;
@@ -31,6 +31,7 @@ use crate::session::env::Env;
 use crate::session::names::{self, is_called, principal_names};
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Places;
+use crate::session::{abandoned_restores, generation};
 use crate::tenant::displace::ensure_endorsable;
 use crate::text::Render;
 use crate::text::format::printable;
@@ -98,6 +99,7 @@ fn endorse_in_documents(
         acts.push((ChangeSet::on(place.held, place.doors, env.signer()?), mine));
     }
     let (mut losses, mut notes, mut refusals) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut premature = BTreeSet::new();
     for (changes, mine) in &mut acts {
         let (releases, ids) = (impact::Releases::new(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         remove::ensure_endorsable(env, &changes.held, &ids)?;
@@ -130,6 +132,10 @@ fn endorse_in_documents(
             if let Some((level, names)) = rises.get(target) {
                 notes.extend(upgrade::endorse_with_marks(env, changes, *level, names)?);
             }
+            if replace::is_premature(&changes.held.document, target) {
+                premature.insert(*target);
+                continue;
+            }
             changes.add(env, &Body::Endorse(*target))?;
             unneeded.map_or(Ok(()), |roles| gateways::remove_if_agreed(env, changes, target, roles))?;
         }
@@ -149,8 +155,19 @@ fn endorse_in_documents(
         for (changes, mine) in acts {
             // The first nodes of a new mesh learn of each other only from this command.
             let is_mesh = changes.held.document.mesh().is_some();
+            let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
+            let resume = |held| ChangeSet::on(held, doors.clone(), signer.clone());
             let mut sent =
                 if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
+            for (id, _) in &mine {
+                if premature.contains(id) {
+                    sent = replace::endorse_when_ready(env, resume(sent.held), *id)?;
+                }
+                let document = &sent.held.document;
+                if let Some(root) = replace::new_root_of(document, id).filter(|_| document.is_in_effect(id)) {
+                    generation::open_missing(env, resume(sent.held.clone()), Some(root))?;
+                }
+            }
             let mut place = PlaceEndorsements::of(name_of(&sent.held.document), &sent, mine);
             for one in place.endorsed.iter_mut().filter(|one| one.effective) {
                 if let Some((level, names)) = rises.get(&one.statement)
@@ -281,6 +298,7 @@ fn command_of(proposal: &Body) -> Option<&'static str> {
         Body::TrustEvidence(_) => "evidence trust",
         Body::ReshareRoot(_) => "root reshare",
         Body::RequireBackup(_) => "backup require",
+        Body::WaiveBackup(_) => "backup waive",
         _ => return None,
     })
 }
@@ -350,7 +368,7 @@ pub(crate) fn targets(
     me: &PrincipalId,
 ) -> Result<BTreeSet<StatementId>, AdminError> {
     let all = &places.read;
-    let waiting = all.iter().flat_map(|place| place.proposals().map(|one| one.id())).collect();
+    let waiting: BTreeSet<StatementId> = all.iter().flat_map(|place| place.proposals().map(|one| one.id())).collect();
     let everything = all.iter().flat_map(|place| place.held.document.graph().ids()).collect();
     let is_settled = |id: &StatementId| all.iter().any(|place| is_settled(&place.held.document, id));
     let body = |id: &StatementId| all.iter().find_map(|place| place.held.document.graph().get(id)?.body());
@@ -371,7 +389,11 @@ pub(crate) fn targets(
         },
         found => found,
     };
-    without_covered_steps(places, texts, me).iter().map(find).collect()
+    let mut named = without_covered_steps(places, texts, me).iter().map(find).collect::<Result<BTreeSet<_>, _>>()?;
+    // A replacement shows its new root, and has no effect without it.
+    let roots = all.iter().flat_map(|place| named.iter().filter_map(|id| replace::new_root_of(place.document(), id)));
+    named.extend(Vec::from_iter(roots.map(StatementId::from).filter(|root| waiting.contains(root))));
+    Ok(named)
 }
 
 /// Explains why a known statement cannot be endorsed.

@@ -65,6 +65,8 @@ pub struct Beginning {
     pub time: WallTime,
     /// The tenants that it should contain.
     pub expected: Vec<TenantId>,
+    /// The destinations that a merge has left out; `None` if no merge has looked for any.
+    pub unread: Option<Vec<String>>,
 }
 
 /// A tenant that a backup should contain but does not.
@@ -164,7 +166,7 @@ impl Outdated {
 impl BackupReport {
     /// Returns the report on a backup of these documents.
     pub fn new(file: &Path, beginning: Beginning, documents: Vec<BackedUpDocument>, now: WallTime) -> Self {
-        let Beginning { mesh, time, expected } = beginning;
+        let Beginning { mesh, time, expected, .. } = beginning;
         let is_missing = |tenant: &TenantId| documents.iter().all(|held| held.document != (*tenant).into());
         let missing = expected.into_iter().filter(is_missing);
         let missing: Vec<MissingTenant> = missing
@@ -358,7 +360,7 @@ mod tests {
 
     fn report(documents: Vec<BackedUpDocument>) -> BackupReport {
         let (mesh, tenant) = (MeshId::from_bytes([1; 32]), TenantId::from_bytes([2; 32]));
-        let beginning = Beginning { mesh, time: WallTime(0), expected: vec![tenant] };
+        let beginning = Beginning { mesh, time: WallTime(0), expected: vec![tenant], unread: None };
         BackupReport::new(Path::new("demo.backup"), beginning, documents, WallTime(0))
     }
 

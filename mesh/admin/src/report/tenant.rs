@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::materialise::{Field, fields_of};
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_advisor::words::required_backup;
+use keymesh_advisor::words::awaited_backup;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Placement, Scope};
 use keymesh_wire::ids::PrincipalId;
@@ -49,6 +49,8 @@ pub struct TenantReport<'t> {
     /// The time of the last block.
     #[serde(skip)]
     pub final_at: Option<WallTime>,
+    #[serde(skip)]
+    pub now: WallTime,
 }
 
 impl<'t> TenantReport<'t> {
@@ -72,6 +74,7 @@ impl<'t> TenantReport<'t> {
             names,
             layouts: layouts.collect(),
             proposals: tenant.pending.iter().map(|one| describe(document, &one.statement, names)).collect(),
+            now,
             final_at: document.blocks().last().map(|last| last.time),
         }
     }
@@ -108,12 +111,8 @@ impl Render for TenantReport<'_> {
         };
         let ages: Vec<String> = tenant.max_ages.iter().map(age).collect();
         parts.extend((!ages.is_empty()).then(|| ages.join("\n")));
-        parts.extend(
-            tenant
-                .required_backup
-                .as_ref()
-                .map(|required| format!("new key slots wait for {}", required_backup(required))),
-        );
+        let has_rule = tenant.needs_backups() || tenant.is_disposable;
+        parts.extend(has_rule.then(|| format!("new keys wait for {}", awaited_backup(tenant, self.now))));
         let mut fields = Vec::new();
         field_lines("", &self.description, &mut fields);
         parts.extend((!fields.is_empty()).then(|| fields.join("\n")));

@@ -1,16 +1,20 @@
 //! Names the people who can recover a root after its custodians are lost.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::words::required_backup;
 use keymesh_client::holder::HolderCard;
 use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_mesh::recovery::card_fingerprints;
+use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{Body, Holder, HolderSet};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::limits;
 use serde_json::json;
 
+use crate::backup::require;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
@@ -25,16 +29,15 @@ use crate::session::root_lookup;
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
 
-/// Proposes the recovery holders with these cards. `root` is an id, if several roots are live.
+/// Maximum number of cards among which a recipient of backups is looked for.
+const MAX_CARDS: usize = 256;
+const NO_BACKUP: &str = "New keys also wait for a backup, and the custodians write none to a card in this directory. Once the holders \
+                         have their shares, name its recipient: keymesh backup require CARD";
+
+/// Proposes the recovery holders with these cards. `root` is an id, if several roots are live. If keys wait for a backup without a
+/// name, also proposes the one that custodians write to one of these cards, or to a card next to them.
 pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) -> Result<Plan, AdminError> {
-    let holders = holders(cards)?;
-    if holders.len() < 2 {
-        return Err(AdminError::usage("name at least two recovery holders, because no one may open the root alone"));
-    }
-    if threshold < 2 || usize::from(threshold) > holders.len() {
-        let what = format!("--threshold has to be between 2 and the number of holders, {}", holders.len());
-        return Err(AdminError::usage(what));
-    }
+    let holders = read_set(cards, threshold)?;
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
@@ -51,11 +54,9 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
             None => "it cannot be recovered, so create another tenant for new keys",
         }));
     }
-    if let Some(old) = holders.iter().find(|holder| holder.hybrid.is_none() && tenant.masks.scope.is_some()) {
-        let what =
-            format!("with this card, {} could not restore keys that are protected against quantum computers", old.name);
-        return Err(AdminError::usage(what).hint(NEW_CARDS));
-    }
+    ensure_hybrid(tenant, &holders)?;
+    let lacks_backup = tenant.needs_backups() && tenant.required_backup.is_none();
+    let required = lacks_backup.then(|| require::written(env, tenant, root, &with_neighbours(cards))).flatten();
     let without_cards = holders.iter().map(|holder| Holder { card: None, ..holder.clone() }).collect();
     let mut set = HolderSet { root: root.id, threshold, holders: without_cards };
     // Holders from before an upgrade stay the same set.
@@ -72,10 +73,53 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
         ];
     }
     let id = changes.add(env, &Body::NameHolders(set.clone()))?;
+    if required.is_some() {
+        changes.add(env, &Body::RequireBackup(required.clone()))?;
+    }
+    let backup = required.as_ref().map(|required| format!("New keys will wait for {}.", required_backup(required)));
+    impact.extend(backup.clone());
+    let backup = backup.or_else(|| lacks_backup.then(|| NO_BACKUP.to_owned()));
     let draft = Draft::of(env, changes).warn(impact);
     Ok(draft.send(NodeSelection::All, move |_, sent| {
-        named(sent.report(), id, set.root, set.threshold, &holder_names(&set))
+        named(sent.report(), id, set.root, set.threshold, &holder_names(&set)).lines(backup)
     }))
+}
+
+/// Reads the cards of a set with this threshold.
+pub(super) fn read_set(cards: &[PathBuf], threshold: u8) -> Result<Vec<Holder>, AdminError> {
+    let holders = holders(cards)?;
+    if holders.len() < 2 {
+        return Err(AdminError::usage("name at least two recovery holders, because no one may open the root alone"));
+    }
+    if threshold < 2 || usize::from(threshold) > holders.len() {
+        let what = format!("--threshold has to be between 2 and the number of holders, {}", holders.len());
+        return Err(AdminError::usage(what));
+    }
+    Ok(holders)
+}
+
+/// Returns an error if a holder could not restore the tenant's protected keys.
+pub(super) fn ensure_hybrid(tenant: &TenantState, holders: &[Holder]) -> Result<(), AdminError> {
+    let Some(old) = holders.iter().find(|holder| holder.hybrid.is_none() && tenant.masks.scope.is_some()) else {
+        return Ok(());
+    };
+    let what =
+        format!("with this card, {} could not restore keys that are protected against quantum computers", old.name);
+    Err(AdminError::usage(what).hint(NEW_CARDS))
+}
+
+/// Returns these cards and then the others in their directories, each by name, so that admins with the same cards choose the same.
+fn with_neighbours(cards: &[PathBuf]) -> Vec<PathBuf> {
+    let folders: BTreeSet<PathBuf> =
+        cards.iter().filter_map(|card| Some(Path::new(".").join(card.parent()?))).collect();
+    let others =
+        folders.iter().filter_map(|folder| folder.read_dir().ok()).flatten().flatten().map(|entry| entry.path());
+    let others = others.filter(|path| path.extension().is_some_and(|ending| ending == "holder")).take(MAX_CARDS);
+    let by_name = |mut cards: Vec<PathBuf>| {
+        cards.sort_by(|one, other| one.file_name().cmp(&other.file_name()));
+        cards
+    };
+    [by_name(cards.to_vec()), by_name(others.collect())].concat()
 }
 
 /// Returns the sets of holders among the proposals with these ids, or starts of ids.

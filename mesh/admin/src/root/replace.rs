@@ -4,21 +4,29 @@
 //! same or another admin: it continues with the next step, and endorses what others have proposed. Lessees copy the keys'
 //! generations without a command.
 //!
+//! From level 7 on, the first run proposes the root, its holders and the replacement, so that one approval covers all. The admin who
+//! completes the replacement first waits until the root can take keys.
+//!
 //! A repetition looks like the wish to replace the new root, too. The command then changes nothing, and says how to name that
 //! root. Once the replacement is too old for a repetition, this is an error.
+
+mod inheritance;
 
 use std::time::Duration;
 
 use keymesh_advisor::conditions::is_lost;
 use keymesh_advisor::planner::LayoutChange;
-use keymesh_mesh::state::tenant::{Root, ServedTerm};
+use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, HardwareTerm, KeyState, RootReplacement, RootRetirement, RootSpec};
-use keymesh_wire::ids::RootId;
+use keymesh_wire::body::{Body, HardwareTerm, KeyState, MaskScope, RootReplacement, RootRetirement, RootSpec};
+use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
+use self::inheritance::NewHolders;
+pub use self::inheritance::{Holders, Terms};
 use super::{ensure_usable, layout_change, resolved_layout, unattested, warnings};
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
@@ -26,7 +34,7 @@ use crate::plan::{Draft, Plan, Procedure};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, kept_for_recovery, replaced_roots};
 use crate::report::{hardware_terms, old_versions};
-use crate::session::change_set::ChangeSet;
+use crate::session::change_set::{ChangeSet, SubmitReport, status_of};
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
@@ -36,10 +44,14 @@ use crate::text::format::{abridged, count, list_words};
 use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::time::moment;
+use crate::text::words::holder_names;
 use crate::warning::WarningKind;
 
 /// Time between two looks at a root that is being created.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// Time for which the last approver of a replacement waits for its root.
+const APPROVERS_WAIT: Millis = Millis::seconds(60);
 
 /// Time after a replacement in which the same command counts as a repetition.
 const REPETITION_TIME: Millis = Millis::seconds(24 * 3600);
@@ -48,7 +60,7 @@ const REPETITION_TIME: Millis = Millis::seconds(24 * 3600);
 #[derive(Debug, Clone)]
 pub enum Successor {
     /// A root that is created for this purpose.
-    New { committees: Vec<CommitteeText>, hardware: Vec<HardwareTerm> },
+    New { committees: Vec<CommitteeText>, hardware: Terms },
     /// A live root, by id.
     Existing(String),
 }
@@ -61,6 +73,7 @@ struct Run {
     is_named: bool,
     /// The time at which an earlier run decided it.
     done: Option<WallTime>,
+    holders: Option<NewHolders>,
     report: Replacement,
 }
 
@@ -73,7 +86,12 @@ pub fn status(env: &Env) -> Result<ReplacedRoots, AdminError> {
 
 /// Takes the next steps until one needs other admins. `old` is an id, if the tenant has several roots. Waits at most for `wait`
 /// until the successor is live.
-pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Result<Procedure, AdminError> {
+pub fn replace(
+    env: &Env,
+    old: Option<&str>,
+    (by, holders): (&Successor, &Holders),
+    wait: Millis,
+) -> Result<Procedure, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
@@ -83,7 +101,7 @@ pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Re
         Successor::Existing(text) => (Some(named(text)?), RootSpec::from(Vec::new()), Vec::new()),
         Successor::New { committees, hardware } => {
             let (specs, committees) = resolved_layout(tenant, &names, committees)?;
-            let spec = RootSpec { committees: specs, hardware: hardware.clone() };
+            let spec = RootSpec { committees: specs, hardware: hardware.resolve(tenant, given)? };
             (created_for(tenant, &spec, given), spec, committees)
         }
     };
@@ -92,6 +110,7 @@ pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Re
         return Err(AdminError::usage(format!("root {old} cannot replace itself")));
     }
     ensure_replaceable(tenant, old, known)?;
+    let holders = holders.resolve(tenant, old, known)?;
     outdated_files::before_root_replacement(env, tenant, old);
     let done = known.and_then(|by| decided_at(&changes.held.document, RootReplacement { root: old, by }));
     let change = tenant.roots.get(&old).filter(|root| known.is_none() || root.replaced_by != known).map(|root| {
@@ -100,15 +119,20 @@ pub fn replace(env: &Env, old: Option<&str>, by: &Successor, wait: Millis) -> Re
     });
     let warnings = [warnings(&committees), layout_change::warnings(change.as_ref())].concat();
     let is_named = given.is_some() || matches!(by, Successor::Existing(_));
-    let run = |new| Run { old, new, is_named, done, report: Replacement { warnings, ..Replacement::default() } };
+    let run =
+        |new| Run { old, new, is_named, done, holders, report: Replacement { warnings, ..Replacement::default() } };
     if let Some(new) = known {
         return run(new).hand_over(env, await_live(env, changes, new, wait)?, change.as_ref());
     }
     ensure_usable(tenant, &names, spec.committees.iter().flat_map(|committee| &committee.members))?;
     let opens = hardware_terms::opens_with(&committees, &spec.hardware);
+    let (is_one_approval, terms) = (tenant.has(Rule::DECISIONS_NAME_PROPOSED_ROOTS), spec.hardware.clone());
     let new = RootId::from(changes.add(env, &Body::ProposeRoot(spec))?);
-    let mut run = run(new);
-    Ok(layout_change::draft(env, changes, change.as_ref()).step(move |env, mut changes| {
+    let (mut run, mut impact) = (run(new), Vec::new());
+    if is_one_approval && status_of(&changes.held.document, &new.into()).missing_endorsements() > 0 {
+        impact = run.decide(env, &mut changes, &terms)?;
+    }
+    Ok(layout_change::draft(env, changes, change.as_ref()).warn(impact).step(move |env, mut changes| {
         (run.report.sent, changes) = send(env, changes, NodeSelection::All)?;
         if !run.report.sent.is_effective() {
             let what = format!("proposed root {new}, which {opens} open, to replace root {old}");
@@ -126,18 +150,11 @@ impl Run {
         mut changes: ChangeSet,
         change: Option<&LayoutChange>,
     ) -> Result<Procedure, AdminError> {
-        let (tenant, old, new) = (changes.held.tenant(), self.old, self.new);
-        let is_open = tenant.roots.get(&old).is_some_and(|root| root.replaced_by != Some(new));
-        let mut impact = Vec::new();
-        if is_open {
-            let moving = count(tenant.keyrings.values().filter(|keyring| keyring.root == old).count(), "keyring");
-            impact.push(format!("{moving} will belong to root {new}, and all keys there will be due for rotation."));
-            impact.push("Releases continue.".to_owned());
-            impact.extend(changed_terms(tenant, old, new));
-            changes.add(env, &Body::ReplaceRoot(RootReplacement { root: old, by: new }))?;
-        }
-        let plan = layout_change::draft(env, changes, change).warn(impact).then(move |env, mut changes| {
-            if is_open {
+        let (old, new) = (self.old, self.new);
+        let terms = Vec::from_iter(terms_of(changes.held.tenant(), new).cloned());
+        let impact = self.decide(env, &mut changes, &terms)?;
+        let plan = layout_change::draft(env, changes, change).warn(impact.clone()).then(move |env, mut changes| {
+            if !impact.is_empty() {
                 (self.report.sent, changes) = send(env, changes, NodeSelection::All)?;
                 if !self.report.sent.is_effective() {
                     return Ok(self.report.output(
@@ -152,9 +169,29 @@ impl Run {
         Ok(plan.into())
     }
 
+    /// Signs the holders and the replacement, unless they are in effect. Returns the consequences. `terms` are those of the new root.
+    fn decide(&self, env: &Env, changes: &mut ChangeSet, terms: &[HardwareTerm]) -> Result<Vec<String>, AdminError> {
+        let (tenant, old, new) = (changes.held.tenant(), self.old, self.new);
+        let (mut impact, mut decisions) = (Vec::new(), Vec::new());
+        let set = self.holders.as_ref().map(|holders| holders.of(new));
+        if let Some(set) = set.filter(|set| tenant.recovery_sets.values().all(|known| known.holders != *set)) {
+            let who = list_words(&holder_names(&set));
+            impact.push(format!("Any {} of {who} will be able to open everything under the new root.", set.threshold));
+            decisions.push(Body::NameHolders(set));
+        }
+        if tenant.roots.get(&old).is_some_and(|root| root.replaced_by != Some(new)) {
+            let moving = count(tenant.keyrings.values().filter(|keyring| keyring.root == old).count(), "keyring");
+            impact.push(format!("{moving} will belong to root {new}, and all keys there will be due for rotation."));
+            impact.push("Releases continue.".to_owned());
+            impact.extend(changed_terms(&Vec::from_iter(terms_of(tenant, old).cloned()), terms));
+            decisions.push(Body::ReplaceRoot(RootReplacement { root: old, by: new }));
+        }
+        decisions.iter().try_for_each(|decision| changes.add(env, decision).map(drop)).map(|()| impact)
+    }
+
     /// Opens generations under the new root, once the replacement is in effect.
     fn complete(self, env: &Env, mut changes: ChangeSet) -> Result<ChangeOutcome, AdminError> {
-        let Self { old, new, is_named, done, mut report } = self;
+        let Self { old, new, is_named, done, mut report, .. } = self;
         (report.generations_opened, changes) = generation::open_missing(env, changes, Some(new))?;
         let Some(time) = done else {
             return Ok(report.output(env, &changes, &format!("root {old} is replaced by {new}")));
@@ -184,7 +221,7 @@ fn ensure_replaceable(tenant: &TenantState, old: RootId, new: Option<RootId>) ->
 
 fn how_to_replace(root: &RootId) -> String {
     let root = short(root);
-    format!("to replace {root} as well, name it: keymesh root replace {root} --to \"T of NODE ...\"")
+    format!("to replace {root} as well, name it: keymesh root replace {root} --to \"T of NODE ...\" --same-holders")
 }
 
 /// Returns the time of the last signature for a replacement, if it is in effect.
@@ -243,7 +280,7 @@ pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan,
         losses = old_versions::losses(tenant, &old);
         let lacks_holders =
             known.and_then(|root| root.replaced_by).is_some_and(|new| tenant.unrecoverable_roots().contains_key(&new));
-        if lacks_holders && tenant.required_backup.is_some() && !losses.is_empty() && !is_lost(tenant, &old) {
+        if lacks_holders && tenant.needs_backups() && !losses.is_empty() && !is_lost(tenant, &old) {
             let what = "volumes cannot change to new versions before the new root has recovery holders, so they still need the \
                         old ones; name holders, and rotate the volumes first";
             env.warn(WarningKind::LossOfKeys, what);
@@ -281,13 +318,15 @@ fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), AdminError> 
     ))
 }
 
+fn terms_of(tenant: &TenantState, root: RootId) -> impl Iterator<Item = &HardwareTerm> {
+    tenant.roots.get(&root).into_iter().flat_map(|root| &root.hardware).map(|served| &served.term)
+}
+
 /// Describes the hardware terms that only one of two roots has.
-fn changed_terms(tenant: &TenantState, old: RootId, new: RootId) -> Vec<String> {
-    let terms_of = |root: RootId| tenant.roots.get(&root).map(|root| root.hardware.as_slice()).unwrap_or_default();
-    let (before, after) = (terms_of(old), terms_of(new));
-    let only_in = |terms: &[ServedTerm], others: &[ServedTerm]| -> Vec<String> {
-        let is_shared = |served: &&ServedTerm| others.iter().any(|other| other.term.key == served.term.key);
-        terms.iter().filter(|served| !is_shared(served)).map(|served| served.term.name.clone()).collect()
+fn changed_terms(before: &[HardwareTerm], after: &[HardwareTerm]) -> Vec<String> {
+    let only_in = |terms: &[HardwareTerm], others: &[HardwareTerm]| -> Vec<String> {
+        let is_shared = |term: &&HardwareTerm| others.iter().any(|other| other.key == term.key);
+        terms.iter().filter(|term| !is_shared(term)).map(|term| term.name.clone()).collect()
     };
     let (dropped, added) = (only_in(before, after), only_in(after, before));
     let dropped =
@@ -353,10 +392,40 @@ fn send(env: &Env, changes: ChangeSet, to: NodeSelection) -> Result<(SentReport,
     Ok((sent.report(), ChangeSet::on(sent.held, doors, signer)))
 }
 
+/// Returns true if a root can take keys, with the masks that the tenant uses.
+fn is_ready(tenant: &TenantState, root: &RootId) -> bool {
+    tenant.roots.get(root).is_some_and(|root| root.live) && !tenant.masks.is_awaited(root, MaskScope::Leased)
+}
+
+/// Returns the new root of a proposed replacement.
+pub(crate) fn new_root_of(document: &Document, proposal: &StatementId) -> Option<RootId> {
+    if let Body::ReplaceRoot(new) = document.graph().get(proposal)?.body()? { Some(new.by) } else { None }
+}
+
+/// Returns true if one more endorsement would complete a replacement whose root cannot take keys yet.
+pub(crate) fn is_premature(document: &Document, proposal: &StatementId) -> bool {
+    let is_early = |root| document.tenant().is_some_and(|tenant| !is_ready(tenant, &root));
+    new_root_of(document, proposal).is_some_and(is_early) && status_of(document, proposal).missing_endorsements() == 1
+}
+
+/// Endorses a [premature](is_premature) replacement once its root is ready.
+pub(crate) fn endorse_when_ready(
+    env: &Env,
+    changes: ChangeSet,
+    proposal: StatementId,
+) -> Result<SubmitReport, AdminError> {
+    let mut changes = match new_root_of(&changes.held.document, &proposal) {
+        Some(root) => await_live(env, changes, root, APPROVERS_WAIT)?,
+        None => changes,
+    };
+    changes.add(env, &Body::Endorse(proposal))?;
+    changes.send(env, NodeSelection::All)
+}
+
 /// Waits until the custodians have created the new root.
 fn await_live(env: &Env, mut changes: ChangeSet, root: RootId, span: Millis) -> Result<ChangeSet, AdminError> {
     let (started, within) = (env.platform.instant(), Duration::from_millis(span.0));
-    while !changes.held.tenant().roots.get(&root).is_some_and(|root| root.live) {
+    while !is_ready(changes.held.tenant(), &root) {
         let tenant = changes.held.tenant();
         let awaited = tenant.roots.get(&root).into_iter().flat_map(unattested);
         ensure_usable(tenant, &principal_names(env, tenant), awaited)?;
@@ -395,9 +464,9 @@ impl Replacement {
         let outcome = ChangeOutcome::new(self.sent, what).warnings(&self.warnings).facts(facts);
         match is_effective {
             true => outcome.lines(replaced_roots.iter().flat_map(ReplacedRoot::lines)),
-            false => outcome
-                .notes(&self.losses)
-                .line("Once this is in effect, run the same command again; it continues with the next step"),
+            false => outcome.notes(&self.losses).line(
+                "Once this is in effect, run the same command again; it does what is left, and shows the next step",
+            ),
         }
     }
 }

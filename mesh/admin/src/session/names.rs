@@ -84,6 +84,11 @@ pub fn new_name(text: &str) -> Result<String, AdminError> {
     Ok(name::new_name(text)?)
 }
 
+/// Returns the number of endorsements for this many admins, unless they choose one. With two, the loss of one key would stop them.
+pub(crate) fn usual_endorsements(admins: usize) -> u8 {
+    if admins >= 3 { 2 } else { 1 }
+}
+
 /// Checks the number of endorsements for guarded changes of a new tenant or mesh, which this many people begin.
 pub fn ensure_endorsements(endorsements: u8, people: usize) -> Result<(), AdminError> {
     if (1..=people).contains(&usize::from(endorsements)) {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use keymesh_advisor::conditions::LOST_ROOT;
 use keymesh_advisor::conditions::Severity;
-use keymesh_advisor::conditions::list::{LOST_REDUNDANCY, NO_ROOT};
+use keymesh_advisor::conditions::list::{LOST_REDUNDANCY, NO_ROOT, UNNAMED_BACKUP};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::MeshState;
 
@@ -15,6 +15,7 @@ use super::CheckedTenant;
 use crate::report::status::conditions::ConditionReport;
 use crate::session::abandoned_restores;
 use crate::session::connect::FetchedDocument;
+use crate::session::names::usual_endorsements;
 
 const NO_HOLDERS: &str = "unrecoverable-root";
 const NO_DRILL: &str = "untested-holders";
@@ -74,12 +75,9 @@ pub(super) fn first_tenant(mesh: &MeshState) -> String {
     let mut nodes: Vec<&str> = mesh.nodes.values().map(|card| card.name.as_str()).collect();
     admins.sort_unstable();
     nodes.sort_unstable();
-    format!(
-        "keymesh tenant create NAME {} --endorsements {} --nodes {}",
-        admins.join(" "),
-        mesh.endorsements,
-        nodes.join(" ")
-    )
+    let is_usual = mesh.endorsements == usual_endorsements(admins.len());
+    let endorsements = if is_usual { String::new() } else { format!(" --endorsements {}", mesh.endorsements) };
+    format!("keymesh tenant create NAME {}{endorsements} --nodes {}", admins.join(" "), nodes.join(" "))
 }
 
 impl TenantProgress {
@@ -104,6 +102,10 @@ impl TenantProgress {
         } else if has(NO_HOLDERS) {
             format!(
                 "name recovery holders, with their cards from `keymesh holder new`: keymesh root holders CARD... --threshold 2{flag}"
+            )
+        } else if has(UNNAMED_BACKUP) {
+            format!(
+                "name the backup that new keys wait for, by a card to which the nodes write: keymesh backup require CARD{flag}"
             )
         } else if !self.admits_machines {
             format!("admit a fleet or a machine: keymesh apply tenant.toml{flag}, or keymesh machine add NAME{flag}")
@@ -135,7 +137,8 @@ impl TenantProgress {
 /// Returns the next step, or `None` if at most notes are left. The most urgent of the `conditions` comes first.
 pub(super) fn next_step(progress: &Progress, conditions: &[ConditionReport]) -> Option<String> {
     let first = |severity: Severity, with_set_up: bool| {
-        let is_set_up = |code: &str| [NO_HOLDERS, LOST_REDUNDANCY].contains(&code) || NO_BACKUP.contains(&code);
+        let is_set_up =
+            |code: &str| [NO_HOLDERS, UNNAMED_BACKUP, LOST_REDUNDANCY].contains(&code) || NO_BACKUP.contains(&code);
         let mut found = conditions.iter().filter(|one| one.severity == severity.name());
         found
             .find(|one| with_set_up || !is_set_up(&one.code))
@@ -190,6 +193,7 @@ mod tests {
             assert_eq!(next(&progress, &[backup, NO_DRILL]), next(&progress, &[NO_DRILL]));
             assert!(next(&progress, &[backup, "one-zone"]).contains("keymesh backup"));
         }
+        assert!(next(&progress, &[UNNAMED_BACKUP, NO_DRILL]).contains("keymesh backup require"));
         assert_eq!(next(&progress, &["unprotected-key"]), "");
     }
 

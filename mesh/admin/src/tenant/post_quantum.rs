@@ -62,7 +62,7 @@ pub fn report(env: &Env) -> Result<QuantumReport, AdminError> {
 }
 
 /// Returns an error if recovery holders could not restore protected keys.
-fn ensure_hybrid_holders(tenant: &TenantState) -> Result<(), AdminError> {
+pub(crate) fn ensure_hybrid_holders(tenant: &TenantState) -> Result<(), AdminError> {
     match tenant.newest_recovery_sets().find(|set| set.holders.hybrid_keys().is_none()) {
         None => Ok(()),
         Some(set) => {

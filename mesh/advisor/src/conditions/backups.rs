@@ -101,6 +101,21 @@ pub fn of_backups(tenant: &PartialState, around: &Surroundings, writers: &BTreeS
     Some(Finding { condition, subject: Subject::Tenant(tenant.id()), details: list_words(&Vec::from_iter(names)) })
 }
 
+/// Keys wait for a backup, and there is no name for it. Naming recovery holders usually does this, so they come first.
+pub(super) fn unnamed(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    let is_next = tenant.live_root().is_some() && tenant.unrecoverable_roots().is_empty();
+    (tenant.awaits_backups(around.now) && tenant.required_backup.is_none() && is_next).then(String::new)
+}
+
+pub(super) fn waived(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    let until = tenant.backup_waiver.filter(|until| around.now < *until && tenant.needs_backups())?;
+    Some(format!("until {}", moment(until)))
+}
+
+pub(super) fn disposable(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    tenant.is_disposable.then(String::new)
+}
+
 pub(super) fn keys_without_backup(tenant: &TenantState, around: &Surroundings) -> Option<String> {
     // A backup cannot contain its own verification.
     let saved = tenant.backup.map(|backup| backup.created).max(tenant.restored.as_ref().map(|restored| restored.since));

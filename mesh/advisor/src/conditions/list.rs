@@ -32,6 +32,7 @@ pub const LOCKED_OUT: &str = "locked-out-machines";
 pub const NO_ROOT: &str = "no-root";
 pub const LOST_REDUNDANCY: &str = "lost-redundancy";
 pub const WAITING_DISKS: &str = "waiting-disks";
+pub const UNNAMED_BACKUP: &str = "unnamed-backup";
 pub const UNFORMATTED_DISKS: &str = "unformatted-disks";
 pub const KEYS_WITHOUT_BACKUP: &str = "keys-without-backup";
 pub const MISSING_CIPHERTEXTS: &str = "missing-ciphertexts";
@@ -100,7 +101,7 @@ pub static CONDITIONS: &[Condition] = &[
         .says("a root has lost its custodians and has no recovery holders, so these nodes can never open its keys")
         .remedy(
             "copy the data of volumes that are still open, and erase no former custodian; for new keys, run `keymesh root replace \
-             ROOT --to \"T of NODE ...\" --tenant TENANT` once another root opens; if none opens or can be recovered, create \
+             ROOT --to \"T of NODE ...\" --holders CARD... --threshold 2 --tenant TENANT` once another root opens; if none opens or can be recovered, create \
              another tenant",
         )
         // If no other root is left, the next condition applies, too.
@@ -126,7 +127,7 @@ pub static CONDITIONS: &[Condition] = &[
         .details_for(Audience::Everyone),
     Condition::new(SUSPENDED_CUSTODY, Critical, Check::Tenant(tenant::suspended_custody))
         .says("custodians agreed on two different epochs, so no keys are released once the current leases end")
-        .remedy("replace the root: `keymesh root replace --to \"T of NODE ...\" --tenant TENANT`")
+        .remedy("replace the root: `keymesh root replace --to \"T of NODE ...\" --same-holders --tenant TENANT`")
         .stops(Stops::AfterLeases),
     Condition::new(LOST_VERSIONS, Critical, Check::Tenant(lost_roots::replaced))
         .says("a lost root was replaced, but the key versions that only it protected never open again")
@@ -331,7 +332,13 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("`keymesh-agent status` on each machine gives the reason; if the disk is new, run `keymesh-agent disk format DIRECTORY` there"),
     Condition::new(WAITING_DISKS, Warning, Check::Survey(|_| Vec::new()))
         .says("new disks wait for their keys, because too few custodians or lessees write the required backup")
-        .remedy("repair the backups of the nodes that the other warnings name, or run `keymesh backup require --off --tenant TENANT`"),
+        .remedy("repair the backups of the nodes that the other warnings name, or in an emergency run `keymesh backup waive --tenant TENANT`"),
+    Condition::new(UNNAMED_BACKUP, Warning, Check::Tenant(backups::unnamed))
+        .says("new disks and secrets wait for a backup, and admins have not named its recipient")
+        .remedy("`keymesh backup require CARD --tenant TENANT`, with a card from the section `[backup]` of the nodes' `node.toml`"),
+    Condition::new("waived-backup", Warning, Check::Tenant(backups::waived))
+        .says("admins let new keys wait for no backup, so a disaster can lose them")
+        .remedy("once backups work again: `keymesh backup waive --end --tenant TENANT`"),
     Condition::new("lagging-backup", Warning, Check::Node(backups::lagging))
         .says("its continuous backup fails or is behind, so a disaster can lose new keys and revocations")
         .remedy("its log has the details, and `keymesh backup probe` on its machine tries each destination")
@@ -467,6 +474,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("proposals", Info, Check::Tenant(tenant::proposals))
         .says("proposals wait for other admins")
         .remedy("`keymesh inbox --tenant TENANT` shows them, and what each one needs"),
+    Condition::new("disposable-tenant", Info, Check::Tenant(backups::disposable))
+        .says("it is disposable: its keys wait for no backup, so a disaster can lose them")
+        .remedy("for data that you need, name recovery holders, and run `keymesh backup require CARD --tenant TENANT`"),
     Condition::new("untested-holders", Info, Check::Tenant(tenant::drills))
         .says("recovery holders passed no drill within half a year, so they may be unable to recover the root")
         .remedy("`keymesh root drill --tenant TENANT`"),
@@ -478,7 +488,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("raise it with `keymesh namespace quota PATH 100000 --tenant TENANT`, or destroy old keys"),
     Condition::new("one-provider", Info, Check::Tenant(custody::one_provider))
         .says("one provider has enough shares of the root key to open it alone")
-        .remedy("add nodes elsewhere, then move the keys: `keymesh root replace --to \"T of NODE ...\" --tenant TENANT`"),
+        .remedy("add nodes elsewhere, then move the keys: `keymesh root replace --to \"T of NODE ...\" --same-holders --tenant TENANT`"),
     Condition::new("one-zone", Info, Check::Tenant(tenant::one_zone))
         .says("the failure of a single zone stops key releases")
         .remedy("add custodians in other zones: `keymesh root reshare --to \"T of NODE ...\" --tenant TENANT`"),
@@ -496,7 +506,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("run `keymesh mesh upgrade`"),
     Condition::new("unprotected-key", Info, Check::Node(node::plain_key))
         .says("the thief of its disk could act as this node and read its shares of root keys")
-        .remedy("encrypt the key as operations.md describes; the node then needs a TPM, an HSM or a passphrase at every start")
+        .remedy("as root on its machine: `keymesh node protect --config /var/lib/keymesh/node/node.toml --with tpm`; operations.md has other ways")
         .without_limit(),
     Condition::new("versions-differ", Info, Check::Survey(survey::versions))
         .says("nodes run different versions")

@@ -61,11 +61,11 @@ pub(super) fn missing_denials(tenant: &TenantState, _: &Surroundings) -> Option<
 
 /// Nobody could give a root to new custodians.
 pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    let waits = if tenant.needs_backups() { ", so new disks wait for their keys" } else { "" };
     let describe = |root: RootId| match tenant.roots.get(&root).and_then(|root| root.replaced_by) {
         Some(_) => format!("a replaced root that keys still need (add `--root {root}`)"),
-        None if tenant.required_backup.is_some() => format!("root {root}, so new disks wait for their keys"),
-        None if roots_in_use(tenant).count() > 1 => format!("root {root} (add `--root root_{}`)", root.short()),
-        None => format!("root {root}"),
+        None if roots_in_use(tenant).count() > 1 => format!("root {root} (add `--root root_{}`){waits}", root.short()),
+        None => format!("root {root}{waits}"),
     };
     // Only custodians can give shares to new holders.
     let can_get_holders =

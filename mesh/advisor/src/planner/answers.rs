@@ -106,7 +106,7 @@ impl Default for Answers {
             service_provider: Vec::new(),
             machines: 100,
             keys: 100,
-            hardware: Hardware::None,
+            hardware: Hardware::Tpm,
             admins: 3,
             approvals: 2,
             dishonest_nodes: 1,

@@ -405,6 +405,7 @@ fn is_never_refused(document: &Document, body: &Body) -> bool {
         Body::SetFleet(_) => is_resubmitting,
         Body::LendKey(loan) => loan.until.0 == 0,
         Body::WaiveProof(waiver) => waiver.until.is_none(),
+        Body::WaiveBackup(until) => until.is_none(),
         Body::SetInheritance(rule) => rule.after.is_none(),
         Body::SetKeyState(_) | Body::Resume(_) => true,
         other => other.restricts() || other.replaces_voters(),

@@ -31,6 +31,7 @@ pub(crate) enum Object {
     Endorsements,
     Voters,
     BackupRequirement,
+    BackupWaiver,
     Forgetting,
     Halt,
     Restore,
@@ -121,6 +122,7 @@ pub(crate) fn touched(body: &Body) -> Touched {
         Body::SetEndorsements(_) => Touched::replacing([Object::Endorsements]),
         Body::NameVoters(_) => Touched::replacing([Object::Voters]),
         Body::RequireBackup(_) => Touched::replacing([Object::BackupRequirement]),
+        Body::WaiveBackup(_) => Touched::replacing([Object::BackupWaiver]),
         Body::ForgetInstances(what) => {
             Touched::replacing(matches!(what, Forgetting::After(_)).then_some(Object::Forgetting))
         }

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use data_encoding::HEXLOWER;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::providers_that_open_alone;
-use keymesh_mesh::state::tenant::{Root, RootCommittee};
-use keymesh_wire::body::{CommitteeSpec, HolderSet, Reshare, RootReplacement, RootRetirement, RootSpec};
+use keymesh_mesh::state::tenant::Root;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, CommitteeSpec, HolderSet, Reshare, RootReplacement, RootRetirement, RootSpec};
 use keymesh_wire::ids::{NodeId, RootId};
 use serde_json::{Value, json};
 
@@ -91,20 +91,29 @@ impl Details {
         self.fact("other_sets", others.count());
     }
 
-    pub(super) fn root_replacement(&mut self, new: &RootReplacement, tenant: &TenantState, names: &Names) {
+    pub(super) fn root_replacement(
+        &mut self,
+        new: &RootReplacement,
+        (document, tenant): (Option<&Document>, &TenantState),
+        names: &Names,
+    ) {
         self.fact("root", new.root);
         let now = tenant.roots.get(&new.root).and_then(|root| root.replaced_by);
         self.change("replaced_by", now, Some(new.by));
         let provider = |node: NodeId| tenant.nodes.get(&node).map_or("unknown", |placed| placed.provider.as_str());
-        let opens = |root: &Root| {
-            let committee = |RootCommittee { spec, .. }: &RootCommittee| {
-                let providers = spec.members.iter().copied().map(provider);
-                (format!("{} of {}", spec.threshold, whose(providers)), names.list(&spec.members))
-            };
-            let terms = root.hardware.iter().map(|served| &served.term);
-            with_hardware_terms(all_committees(&root.committees.iter().map(committee).collect::<Vec<_>>()), terms)
+        let proposed = || match document?.graph().get(&new.by.into())?.body()? {
+            Body::ProposeRoot(spec) => Some((spec.committees.clone(), spec.hardware.clone())),
+            _ => None,
         };
-        let opens = tenant.roots.get(&new.by).map(opens);
+        let terms = |root: &Root| root.hardware.iter().map(|served| served.term.clone()).collect();
+        let by = tenant.roots.get(&new.by).map(|root| (root.specs(), terms(root))).or_else(proposed);
+        let committee = |spec: &CommitteeSpec| {
+            let providers = spec.members.iter().copied().map(provider);
+            (format!("{} of {}", spec.threshold, whose(providers)), names.list(&spec.members))
+        };
+        let opens = by.as_ref().map(|(specs, terms)| {
+            with_hardware_terms(all_committees(&specs.iter().map(committee).collect::<Vec<_>>()), terms)
+        });
         self.fact("opens_the_new_root", opens);
         let moves = |id| tenant.keyrings.get(id).is_some_and(|keyring| keyring.root == new.root);
         let fleets = tenant.fleets.iter().filter(|(_, fleet)| moves(&fleet.definition.keyring));
@@ -112,8 +121,8 @@ impl Details {
         if !fleets.is_empty() {
             self.fact("fleets_that_need_a_new_join_file", fleets.join(", "));
         }
-        if let (Some(old), Some(by)) = (tenant.roots.get(&new.root), tenant.roots.get(&new.by)) {
-            self.weaknesses(&old.specs(), &by.specs(), tenant);
+        if let (Some(old), Some((specs, _))) = (tenant.roots.get(&new.root), &by) {
+            self.weaknesses(&old.specs(), specs, tenant);
         }
         let moving = tenant.keyrings.values().filter(|keyring| keyring.root == new.root);
         self.fact("keyrings", moving.count());

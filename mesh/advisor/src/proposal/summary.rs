@@ -141,8 +141,10 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             Some(keys) => format!("limit {} to {keys} keys", scope(&quota.scope)),
             None => format!("remove the key limit of {}", scope(&quota.scope)),
         },
-        Body::RequireBackup(Some(new)) => format!("let new key slots wait for {}", required_backup(new)),
-        Body::RequireBackup(None) => "let new key slots wait for no backup".to_owned(),
+        Body::RequireBackup(Some(new)) => format!("let new keys wait for {}", required_backup(new)),
+        Body::RequireBackup(None) => "declare the tenant disposable, so that new keys wait for no backup".to_owned(),
+        Body::WaiveBackup(Some(until)) => format!("let new keys wait for no backup until {}", moment(*until)),
+        Body::WaiveBackup(None) => "let new keys wait for the backup again".to_owned(),
         Body::SetMaxAge(limit) => match limit.age {
             Some(age) => format!("limit the age of keys in {} to {}", scope(&limit.scope), exact_span(age)),
             None => format!("remove the maximum age of keys in {}", scope(&limit.scope)),

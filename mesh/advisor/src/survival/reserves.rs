@@ -134,7 +134,7 @@ impl Reserves {
             leases_all_keys: !tenant.keyrings.is_empty()
                 && tenant.keyrings.values().all(|keyring| keyring.class != CustodyClass::Quorum),
             has_backup_file: tenant.backup.is_some(),
-            required_backup: tenant.required_backup.clone(),
+            required_backup: tenant.required_backup.clone().filter(|_| tenant.awaits_backups(around.now)),
         }
     }
 

@@ -8,9 +8,9 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
-use std::thread;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, thread};
 
 use keymesh_wire::secret::{Secret32, wipe_deep_stack_after};
 use tpm2_protocol::basic::{TpmHandle, TpmUint16};
@@ -26,6 +26,13 @@ use tpm2_protocol::frame::{
 };
 use tpm2_protocol::{TpmError, TpmMarshal as _, TpmUnmarshal as _, TpmWriter};
 use zeroize::Zeroizing;
+
+use crate::system::NO_DEFAULT_ADDRESSES;
+
+/// The kernel's device, which lets several programs use the TPM at once.
+pub const DEVICE: &str = "/dev/tpmrm0";
+/// This environment variable names another device, or the socket of an emulator.
+const OTHER_DEVICE: &str = "KEYMESH_TPM";
 
 /// Maximum size of a command or a response.
 const FRAME_BYTES: usize = 4096;
@@ -50,8 +57,20 @@ pub enum SealError {
     Refused(TpmRc),
 }
 
+/// Returns this machine's TPM, if it has one.
+pub fn find_device() -> Option<PathBuf> {
+    // Tests must not use the TPM of the machine that runs them.
+    let usual = || {
+        Some(DEVICE.into()).filter(|device| Path::new(device).exists() && env::var_os(NO_DEFAULT_ADDRESSES).is_none())
+    };
+    std::path::absolute(env::var_os(OTHER_DEVICE).or_else(usual)?).ok()
+}
+
 /// Seals a seed to the TPM at `device`, and tests that it opens again.
-pub(crate) fn seal(device: &Path, seed: &[u8; 32]) -> Result<Vec<u8>, SealError> {
+///
+/// # Errors
+/// [`SealError`].
+pub fn seal(device: &Path, seed: &[u8; 32]) -> Result<Vec<u8>, SealError> {
     let sealed = wipe_deep_stack_after(|| -> Result<_, SealError> {
         let mut tpm = Tpm::connect(device)?;
         let scheme = TpmtKeyedhashScheme { scheme: TpmAlgId::Null, details: TpmuKeyedhashScheme::Null };
@@ -78,7 +97,10 @@ pub(crate) fn seal(device: &Path, seed: &[u8; 32]) -> Result<Vec<u8>, SealError>
 }
 
 /// Opens the result of [`seal`].
-pub(crate) fn open(device: &Path, sealed: &[u8]) -> Result<Secret32, SealError> {
+///
+/// # Errors
+/// [`SealError`].
+pub fn open(device: &Path, sealed: &[u8]) -> Result<Secret32, SealError> {
     wipe_deep_stack_after(|| {
         let (in_private, rest) = Tpm2bPrivate::unmarshal(sealed)?;
         let (in_public, _) = Tpm2bPublic::unmarshal(rest)?;

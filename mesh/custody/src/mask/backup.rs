@@ -4,19 +4,18 @@
 //! the secret, so every member of the set computes the same bytes, and verifies a backup by comparing them.
 
 use curve25519_dalek::Scalar;
+use keymesh_kem::xwing::{CIPHERTEXT, decapsulate, encapsulate_to};
 use sha2::{Sha256, Sha512};
-use x_wing::CIPHERTEXT_SIZE;
 use zeroize::Zeroizing;
 
 use super::Secret;
 use super::cipher::{Cipher, NONCE};
-use super::envelope::{decapsulate, encapsulate};
 use crate::hash::FramedHash;
 use crate::schedule::TAG_LEN;
 use crate::suite::Ristretto;
 
 /// Length of the part of a backup for one holder, in bytes.
-pub(crate) const SHARE_BYTES: usize = CIPHERTEXT_SIZE + NONCE + 32 + TAG_LEN;
+pub(crate) const SHARE_BYTES: usize = CIPHERTEXT + NONCE + 32 + TAG_LEN;
 
 /// Returns the backup of a secret for holders with these X-Wing keys, or `None` if the secret or a key is invalid. `context`
 /// names the secret and the holders.
@@ -32,7 +31,7 @@ pub fn create(secret: &[u8; 32], context: &[u8], threshold: u8, holders: &[&[u8]
     for (holder, key) in (1..=u8::MAX).zip(holders) {
         let rest = coefficients.iter().rev().fold(Scalar::ZERO, |sum, next| (sum + next) * Scalar::from(holder));
         let share = Zeroizing::new(rest + *constant);
-        let (ciphertext, shared) = encapsulate(key, &derive("backup encapsulation", holder))?;
+        let (ciphertext, shared) = encapsulate_to(key, &derive("backup encapsulation", holder))?;
         backup.extend(ciphertext);
         backup.extend(cipher(&shared, context, holder).encrypt(share.as_bytes()));
     }
@@ -43,7 +42,7 @@ pub fn create(secret: &[u8; 32], context: &[u8], threshold: u8, holders: &[&[u8]
 pub fn open(seed: &[u8; 32], context: &[u8], holder: u8, backup: &[u8]) -> Option<Secret> {
     let part = backup.chunks_exact(SHARE_BYTES).nth(usize::from(holder.checked_sub(1)?))?;
     let (ciphertext, sealed) = part.split_first_chunk()?;
-    let share = cipher(&decapsulate(seed, ciphertext), context, holder).decrypt(sealed)?;
+    let share = cipher(&*decapsulate(seed, ciphertext)?, context, holder).decrypt(sealed)?;
     <[u8; 32]>::try_from(share.as_slice()).ok().map(Zeroizing::new)
 }
 

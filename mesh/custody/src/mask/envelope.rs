@@ -6,10 +6,10 @@
 use std::fmt;
 
 use curve25519_dalek::Scalar;
+use keymesh_kem::xwing::{self, CIPHERTEXT, decapsulate, encapsulate_to};
 use rand_core::CryptoRng;
 use sha2::{Digest, Sha256};
-use x_wing::{CIPHERTEXT_SIZE, Decapsulate, DecapsulationKey, Decapsulator, EncapsulationKey, KeyExport};
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 use super::cipher::{COMMITTING, Cipher, NONCE};
 use super::plan::MAX_SETS;
@@ -35,29 +35,14 @@ pub fn set_secret(rng: &mut (impl CryptoRng + ?Sized)) -> Secret {
 /// Returns the X-Wing key of a set, or `None` if [`set_secret`] cannot have generated the secret.
 pub fn public_key(secret: &[u8; 32]) -> Option<Vec<u8>> {
     let is_scalar = Scalar::from_canonical_bytes(*secret).is_some();
-    bool::from(is_scalar).then(|| DecapsulationKey::from(*secret).encapsulation_key().to_bytes().to_vec())
-}
-
-/// Returns a ciphertext to an X-Wing key and its secret, or `None` for an invalid key.
-pub(super) fn encapsulate(key: &[u8], randomness: &[u8; 64]) -> Option<(Vec<u8>, Secret)> {
-    let (ciphertext, mut shared) = EncapsulationKey::try_from(key).ok()?.encapsulate_deterministic(randomness.into());
-    let secret = Zeroizing::new(shared.0);
-    shared.0.zeroize();
-    Some((ciphertext.to_vec(), secret))
-}
-
-pub(super) fn decapsulate(seed: &[u8; 32], ciphertext: &[u8; CIPHERTEXT_SIZE]) -> Secret {
-    let mut shared = DecapsulationKey::from(*seed).decapsulate(ciphertext.into());
-    let secret = Zeroizing::new(shared.0);
-    shared.0.zeroize();
-    secret
+    bool::from(is_scalar).then(|| xwing::public_key(secret))
 }
 
 /// An envelope whose form is valid.
 #[derive(Debug, Clone, Copy)]
 pub struct Envelope<'b> {
     keys: &'b [u8; 32],
-    ciphertexts: &'b [[u8; CIPHERTEXT_SIZE]],
+    ciphertexts: &'b [[u8; CIPHERTEXT]],
 }
 
 impl<'b> Envelope<'b> {
@@ -80,7 +65,7 @@ impl<'b> Envelope<'b> {
     /// Returns the secret that the author encapsulated to a set, whose secret is `seed`. A false seed or ciphertext gives
     /// a random result.
     pub fn open(&self, set: u8, seed: &[u8; 32]) -> Option<Secret> {
-        Some(decapsulate(seed, self.ciphertexts.get(usize::from(set))?))
+        decapsulate(seed, self.ciphertexts.get(usize::from(set))?)
     }
 }
 
@@ -100,7 +85,7 @@ impl Author {
         for key in keys {
             let mut randomness = Zeroizing::new([0; 64]);
             rng.fill_bytes(&mut *randomness);
-            let (ciphertext, secret) = encapsulate(key, &randomness)?;
+            let (ciphertext, secret) = encapsulate_to(key, &randomness)?;
             envelope.extend(ciphertext);
             secrets.push(secret);
         }

@@ -389,10 +389,10 @@ fn votes_for_a_copy_do_not_overrule_the_replacement_of_an_agent() {
 fn one_machine_cannot_fill_the_list_of_claims_with_new_agents() {
     let story = Story::new();
     let (mut sightings, now) = (Sightings::default(), story.fleet.mesh.now);
-    for number in 0..20 {
+    for number in 0..70 {
         sightings.note_claim(&story.claim(&format!("agent {number}"), "disk", Wish::Own), "i-1", None, now);
     }
-    assert_eq!(sightings.count(now.boot), 8);
+    assert_eq!(sightings.count(now.boot), 64);
 }
 
 #[test]

@@ -8,12 +8,19 @@ use keymesh_wire::kinds::Condition;
 use keymesh_wire::statement::CheckedStatement;
 
 use super::{Authority, Rule, Viewpoint};
+use crate::state::graph::Index;
 use crate::state::layout::{is_enough_at, lone_provider, restricted_providers};
 
 impl Authority<'_> {
     pub(super) fn is_met(&self, condition: Condition<'_>, author: &PrincipalId, at: Viewpoint<'_>) -> bool {
         let has_committee = |root: RootId, committee: u8| self.committees(root, committee, at).next().is_some();
         let is_root = |root: RootId| has_committee(root, 0);
+        let is_proposed = |root: RootId| {
+            let is_valid = |index: &Index| self.valid[*index] && self.sees(at, *index);
+            let proposal = self.graph.index(&root.into()).filter(is_valid);
+            let body = proposal.and_then(|proposal| self.graph.entries()[proposal].statement.body());
+            is_root(root) || self.has(Rule::DECISIONS_NAME_PROPOSED_ROOTS) && matches!(body, Some(Body::ProposeRoot(_)))
+        };
         match condition {
             Condition::Always => true,
             // Only admins can be suspended. Otherwise, one admin could void what nodes signed.
@@ -23,6 +30,7 @@ impl Authority<'_> {
             }),
             Condition::Members(nodes) => nodes.iter().all(|node| self.is_member(node, at)),
             Condition::Root(root) => is_root(root),
+            Condition::ProposedRoot(root) => is_proposed(root),
             Condition::Committee(of) => has_committee(of.root, of.committee),
             Condition::Holders(set) => self.has_holders(&set, None, at),
             Condition::HolderDeal(deal) => self.has_holders(&deal.set, Some(deal.sharing.root), at),
@@ -41,7 +49,7 @@ impl Authority<'_> {
                         .as_ref()
                         .is_none_or(|recovery| self.has_holders(&recovery.set, Some(change.sharing.root), at))
             }
-            Condition::Replacement(new) => is_root(new.root) && is_root(new.by),
+            Condition::Replacement(new) => is_root(new.root) && is_proposed(new.by),
             Condition::ReplacedRoot(root) => self.is_replaced(&root, at),
             Condition::OneAdminRenames => {
                 !self.has(Rule::RENAMES_NEED_ENDORSEMENTS)
@@ -49,7 +57,10 @@ impl Authority<'_> {
                     || self.admins(at).nth(1).is_none()
             }
             Condition::Linked => matches!(at, Viewpoint::Before(index) if self.is_linked(index)),
-            Condition::WithoutRights(who) => !self.is_any_admin(&who, at) && !self.has_any_right(&who, at),
+            Condition::WithoutRights(who) => {
+                self.has(Rule::ALL_DEACTIVATIONS_CAN_BE_UNDONE)
+                    || !self.is_any_admin(&who, at) && !self.has_any_right(&who, at)
+            }
         }
     }
 

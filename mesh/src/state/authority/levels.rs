@@ -135,6 +135,16 @@ impl Rule {
     pub(crate) const NAMED_KEYS_ARE_FOR_CLIENTS: Self = Self(Level(7));
     /// Admins can name the next agent of a machine that has a ticket, which then needs no other one.
     pub const AGENTS_HAVE_NAMED_SUCCESSORS: Self = Self(Level(7));
+    /// Keys wait for a backup unless admins have declared the tenant disposable, and so do the keys of services.
+    pub const KEYS_WAIT_FOR_BACKUPS: Self = Self(Level(7));
+    /// A tenant's founder chooses its first settings together with its level.
+    pub const FOUNDERS_CHOOSE_SETTINGS: Self = Self(Level(7));
+    /// Admins can decide about the holders and the purpose of a root while it is only proposed.
+    pub const DECISIONS_NAME_PROPOSED_ROOTS: Self = Self(Level(7));
+    /// More than half of the admins can also undo the deactivations by a person who still has rights.
+    pub const ALL_DEACTIVATIONS_CAN_BE_UNDONE: Self = Self(Level(7));
+    /// A machine can create more than eight keys.
+    pub const MACHINES_HAVE_MORE_KEYS: Self = Self(Level(7));
     /// Statements without effect are set aside, and authors have accounts.
     pub(crate) const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 
@@ -195,13 +205,29 @@ impl Authority<'_> {
         adopted.map(|(_, level)| *level).fold(EVERY_DOCUMENT, Level::max)
     }
 
-    /// Returns true if the founder chose a level directly after creating the document. Like the number of endorsements,
-    /// this needs no other admin.
+    /// Returns true if the founder chose a level directly after creating the document, or a setting directly after that. Like the
+    /// number of endorsements, this needs no other admin. It counts before a block has raised the level.
     pub(super) fn is_founders_choice(&self, statement: &CheckedStatement, body: &Body) -> bool {
         let genesis = &self.graph.entries()[0].statement;
-        matches!(body, Body::AdoptLevel(_))
-            && statement.author() == genesis.author()
-            && statement.parents() == [genesis.id()]
+        let [parent] = statement.parents() else { return false };
+        let follows_level = || {
+            self.graph.get(parent).is_some_and(|adoption| match adoption.body() {
+                Some(body @ Body::AdoptLevel(level)) => {
+                    *level >= Rule::FOUNDERS_CHOOSE_SETTINGS.0 && self.is_founders_choice(adoption, body)
+                }
+                _ => false,
+            })
+        };
+        statement.author() == genesis.author()
+            && match (body, genesis.body()) {
+                (Body::AdoptLevel(_), _) => *parent == genesis.id(),
+                (Body::RequireBackup(None) | Body::UseMasks(_), _) => follows_level(),
+                // This only records that the number was chosen, and is no default.
+                (Body::SetEndorsements(number), Some(Body::TenantGenesis(first))) => {
+                    *number == first.endorsements && follows_level()
+                }
+                _ => false,
+            }
     }
 
     /// Returns true if statements like this one count in the document.

@@ -128,7 +128,9 @@ impl Authority<'_> {
     /// Returns true if the author had the right to this statement according to its ancestors.
     pub(super) fn entitled(&self, statement: &CheckedStatement, body: &Body, at: Viewpoint<'_>) -> bool {
         let (author, rights) = (statement.author(), body.rights());
-        self.is_in_use(body) && self.may_sign(&author, rights.signer, at) && self.is_met(rights.condition, &author, at)
+        (self.is_in_use(body) || self.is_founders_choice(statement, body))
+            && self.may_sign(&author, rights.signer, at)
+            && self.is_met(rights.condition, &author, at)
     }
 
     /// Returns true if a statement about a key that is not in the graph would be valid there, at least as a late one.

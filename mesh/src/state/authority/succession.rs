@@ -6,7 +6,7 @@ use keymesh_wire::body::{Body, RootReplacement, RootRetirement};
 use keymesh_wire::ids::RootId;
 use keymesh_wire::time::WallTime;
 
-use super::{Authority, Viewpoint};
+use super::{Authority, Rule, Viewpoint};
 use crate::state::graph::Index;
 
 /// The roots that others replaced.
@@ -81,14 +81,13 @@ impl Succession {
 impl Authority<'_> {
     /// Returns which roots replaced others. The decisions count in the order in which they took effect.
     pub(in crate::state) fn succession(&self) -> Succession {
-        let in_effect = self.index.succession.iter().filter(|index| self.effective(**index, Viewpoint::End));
-        let mut decisions: Vec<Index> = in_effect.copied().collect();
-        decisions
-            .sort_by_key(|index| (self.blocks.took_effect_in(*index), self.graph.entries()[*index].statement.id()));
+        let decisions = self.index.succession.iter().filter_map(|index| Some((self.decided_in(*index)?, *index)));
+        let mut decisions: Vec<(Option<u32>, Index)> = decisions.collect();
+        decisions.sort_by_key(|(block, index)| (*block, self.graph.entries()[*index].statement.id()));
         let mut succession = Succession::default();
-        for index in decisions {
+        for (block, index) in decisions {
             match self.graph.entries()[index].statement.body() {
-                Some(Body::ReplaceRoot(new)) => succession.replace(new, self.blocks.took_effect_in(index)),
+                Some(Body::ReplaceRoot(new)) => succession.replace(new, block),
                 Some(Body::RetireRoot(new)) => succession.retire(new, self.took_effect(index)),
                 _ => {}
             }
@@ -96,11 +95,22 @@ impl Authority<'_> {
         succession
     }
 
+    /// Returns the block from which a decision counts, if it does. A replacement also waits for the decision about its new root.
+    fn decided_in(&self, decision: Index) -> Option<Option<u32>> {
+        let block = |index: Index| self.effective(index, Viewpoint::End).then(|| self.blocks.took_effect_in(index));
+        match self.graph.entries()[decision].statement.body() {
+            Some(Body::ReplaceRoot(new)) if self.has(Rule::DECISIONS_NAME_PROPOSED_ROOTS) => {
+                Some(block(decision)?.max(block(self.graph.index(&new.by.into())?)?))
+            }
+            _ => block(decision),
+        }
+    }
+
     /// Returns the decisions in effect by which a root replaced others.
     pub(in crate::state) fn replacements_by(&self, root: &RootId) -> Vec<Index> {
         let is_by_it = |index: &Index| {
             let body = self.graph.entries()[*index].statement.body();
-            matches!(body, Some(Body::ReplaceRoot(new)) if new.by == *root) && self.effective(*index, Viewpoint::End)
+            matches!(body, Some(Body::ReplaceRoot(new)) if new.by == *root) && self.decided_in(*index).is_some()
         };
         self.index.succession.iter().copied().filter(is_by_it).collect()
     }

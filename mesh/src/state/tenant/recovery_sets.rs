@@ -95,7 +95,7 @@ impl TenantState {
     }
 
     /// Returns `None` if a set of holders has all that it needs to recover a root.
-    pub(super) fn why_unrecoverable(&self, root: &Root) -> Option<Unrecoverable> {
+    pub fn why_unrecoverable(&self, root: &Root) -> Option<Unrecoverable> {
         if self.newest_recovery_set(&root.id).is_none() {
             return Some(Unrecoverable::NoHolders);
         }
@@ -160,7 +160,9 @@ impl TenantState {
         self.recovery_sets.clear();
         let statements = || valid.iter().map(move |index| &graph.entries()[*index].statement);
         for statement in statements() {
-            if let Some(Body::NameHolders(holders)) = statement.body() {
+            if let Some(Body::NameHolders(holders)) = statement.body()
+                && (self.roots.contains_key(&holders.root) || !self.has(Rule::DECISIONS_NAME_PROPOSED_ROOTS))
+            {
                 let (named, dealt, drills) = (statement.time(), Vec::new(), Vec::new());
                 let set = RecoverySet { holders: holders.clone(), named, dealt, drills };
                 self.recovery_sets.insert(statement.id(), set);

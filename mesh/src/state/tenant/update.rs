@@ -126,6 +126,8 @@ impl TenantState {
             halts: BTreeMap::new(),
             max_ages: BTreeMap::new(),
             required_backup: None,
+            is_disposable: false,
+            backup_waiver: None,
             expiries: OrdMap::new(),
             erasures: OrdMap::new(),
             clients: OrdMap::new(),
@@ -503,7 +505,7 @@ impl TenantState {
         self.fold_replaced_agents(graph, &valid);
         self.fold_revoked_rights(graph, &valid);
         self.fold_quotas(graph, authority);
-        self.fold_required_backup(graph, authority);
+        self.fold_required_backup(graph, authority, &valid);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The members that get keys without proving their instances, for a limited time.
+//! Exceptions for a limited time: members that get keys without proving their instances, and keys that wait for no backup.
 //!
 //! A waiver needs no block, because the outage that calls for it may stop blocks, too. Like an approval, it ends by a node's own clock
 //! or the time of a block, and with a restore. A later statement about the same subject replaces it, and an end prevails over every
@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_wire::body::{Body, InstanceFacts, ProofWaiver, Subject};
-use keymesh_wire::time::WallTime;
+use keymesh_wire::body::{BackupRequirement, Body, InstanceFacts, ProofWaiver, Subject};
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::TenantState;
 use crate::state::authority::Authority;
@@ -22,19 +22,38 @@ impl TenantState {
     }
 
     pub(super) fn fold_waivers(&mut self, graph: &Graph, authority: &Authority<'_>, valid: &[Index]) {
-        let mut by_subject: BTreeMap<&Subject, Vec<(Index, Option<WallTime>)>> = BTreeMap::new();
-        for index in valid {
-            let statement = &graph.entries()[*index].statement;
-            if let Some(Body::WaiveProof(waiver)) = statement.body() {
-                let until = waiver.until.filter(|_| !authority.ends_with_restore(*index));
-                let until = until.map(|until| until.min(statement.time().plus(ProofWaiver::LONGEST)));
-                by_subject.entry(&waiver.subject).or_default().push((*index, until));
-            }
-        }
-        let lasting = by_subject.into_iter().filter_map(|(subject, all)| {
-            let until = graph.newest(all, |(index, _)| *index).into_iter().map(|(_, until)| until).min()??;
-            (authority.now() < until).then(|| (subject.clone(), until))
+        self.waivers = lasting(graph, authority, valid, ProofWaiver::LONGEST, |body| match body {
+            Body::WaiveProof(waiver) => Some((waiver.subject.clone(), waiver.until)),
+            _ => None,
         });
-        self.waivers = lasting.collect();
+        self.backup_waiver = lasting(graph, authority, valid, BackupRequirement::LONGEST_WAIVER, |body| match body {
+            Body::WaiveBackup(until) => Some(((), *until)),
+            _ => None,
+        })
+        .remove(&());
     }
+}
+
+/// Returns the end of each waiver that has not ended, by subject. `read` returns the subject and the end that a statement names.
+fn lasting<S: Ord>(
+    graph: &Graph,
+    authority: &Authority<'_>,
+    valid: &[Index],
+    longest: Millis,
+    read: impl Fn(&Body) -> Option<(S, Option<WallTime>)>,
+) -> BTreeMap<S, WallTime> {
+    let mut by_subject: BTreeMap<S, Vec<(Index, Option<WallTime>)>> = BTreeMap::new();
+    for index in valid {
+        let statement = &graph.entries()[*index].statement;
+        if let Some((subject, until)) = statement.body().and_then(&read) {
+            let until = until.filter(|_| !authority.ends_with_restore(*index));
+            let until = until.map(|until| until.min(statement.time().plus(longest)));
+            by_subject.entry(subject).or_default().push((*index, until));
+        }
+    }
+    let lasting = by_subject.into_iter().filter_map(|(subject, all)| {
+        let until = graph.newest(all, |(index, _)| *index).into_iter().map(|(_, until)| until).min()??;
+        (authority.now() < until).then_some((subject, until))
+    });
+    lasting.collect()
 }

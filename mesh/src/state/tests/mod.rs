@@ -44,5 +44,6 @@ mod replaced_roots;
 mod restrictions;
 mod rights;
 pub(crate) mod rosters;
+mod safe_defaults;
 mod sharing;
 mod times;

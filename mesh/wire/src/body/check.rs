@@ -224,7 +224,7 @@ impl Body {
             },
             Self::LendKey(loan) => owner(&loan.machine),
             Self::DeclareUnused(destructions) => list("destructions", destructions, limits::LIFT_TARGETS),
-            Self::ReportNeed(_) | Self::ReportUse(_) => Ok(()),
+            Self::ReportNeed(_) | Self::ReportUse(_) | Self::WaiveBackup(_) => Ok(()),
             Self::RequireBackup(Some(required)) if usize::from(required.committee) >= limits::COMMITTEES => {
                 Err(BodyError::Range { field: "committee", range: "one that a root can have" })
             }
@@ -327,7 +327,7 @@ fn fleet(new: &NewFleet) -> Result<(), BodyError> {
 
 fn own_key(key: &OwnKey) -> Result<(), BodyError> {
     if !(1..=limits::OWN_KEYS).contains(&key.number) {
-        return Err(BodyError::Range { field: "number of the key", range: "1 to 8" });
+        return Err(BodyError::Range { field: "number of the key", range: "1 to 64" });
     }
     owner(&key.owner)
 }

@@ -149,6 +149,10 @@ impl OwnKey {
         (1..=limits::OWN_KEYS).map(|number| Self { owner: owner.clone(), number })
     }
 
+    pub fn needs_level_7(&self) -> bool {
+        self.number > limits::OWN_KEYS_AT_LEVEL_6
+    }
+
     pub fn id(&self, tenant: &TenantId, keyring: &KeyringId) -> KeyId {
         let parts = [&b"keymesh own key id v1"[..], tenant.as_bytes(), keyring.as_bytes(), &codec::encode(self)];
         KeyId::from_bytes(*BlobHash::of(&parts.concat()).as_bytes())
@@ -201,7 +205,7 @@ mod tests {
     fn owners_share_no_ids() {
         let owners = [owner("aws:1:i-1", "fleet:web"), owner("aws:2:i-1", "fleet:web"), owner("aws:1:i-1", "web")];
         let id = |key: OwnKey| key.id(&TenantId::from_bytes([1; 32]), &KeyringId::from_bytes([2; 32]));
-        assert_eq!(owners.iter().flat_map(OwnKey::all).map(id).collect::<BTreeSet<_>>().len(), 24);
+        assert_eq!(owners.iter().flat_map(OwnKey::all).map(id).collect::<BTreeSet<_>>().len(), 3 * 64);
     }
 
     #[test]

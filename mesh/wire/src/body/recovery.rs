@@ -12,6 +12,7 @@ use super::EpochRef;
 use crate::ids::{BlobHash, PrincipalId, RootId, StatementId};
 use crate::sealing::SealingPublic;
 use crate::sealing::hybrid::HybridPublic;
+use crate::time::Millis;
 
 /// A set of recovery holders for one root.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -51,13 +52,17 @@ pub struct Holder {
 }
 
 impl Holder {
+    /// Returns the hash that identifies this holder as a recipient of backups.
+    pub fn as_recipient(&self) -> Option<BlobHash> {
+        Some(BackupRequirement::recipient((&SealingPublic::from_bytes(self.sealing).ok()?, self.hybrid.as_ref()?)))
+    }
+
     /// Returns the fingerprint of a card with this holder's name and keys, and with these keys for `shares`: eight groups of
     /// four digits.
     pub fn fingerprint_with(&self, shares: &[u8]) -> String {
         let hash = Sha256::new().chain_update(&self.name).chain_update(self.sealing).chain_update(shares);
         let hash = hash.chain_update(self.hybrid.as_ref().map_or(&[][..], HybridPublic::as_bytes)).finalize();
-        let groups: Vec<String> = hash[..16].chunks(2).map(|pair| data_encoding::HEXLOWER.encode(pair)).collect();
-        groups.join(" ")
+        in_groups(&hash)
     }
 }
 
@@ -140,7 +145,7 @@ pub struct DenialWaiver {
     pub admin: PrincipalId,
 }
 
-/// The continuous backup that must have a version before it gets a key slot.
+/// The continuous backup that must have a version before data depends on it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
 pub struct BackupRequirement {
     /// The index of the committee whose custodians write it. In a root without that committee, all custodians do.
@@ -155,12 +160,26 @@ pub struct BackupRequirement {
 }
 
 impl BackupRequirement {
+    /// The longest time for which a waiver counts, from the date of its proposal.
+    pub const LONGEST_WAIVER: Millis = Millis::seconds(24 * 3600);
+
     pub fn new(committee: u8, name: &str, keys: (&SealingPublic, &HybridPublic)) -> Self {
         Self { committee, name: name.to_owned(), recipient: Self::recipient(keys) }
+    }
+
+    /// Returns the fingerprint of a recipient, in the form of a holder's.
+    pub fn fingerprint(recipient: &BlobHash) -> String {
+        in_groups(recipient.as_bytes())
     }
 
     /// Returns the hash that identifies a recipient's keys.
     pub fn recipient((sealing, hybrid): (&SealingPublic, &HybridPublic)) -> BlobHash {
         BlobHash::of(&[sealing.as_bytes().as_slice(), &crate::codec::encode(hybrid)].concat())
     }
+}
+
+/// Returns the start of a hash as eight groups of four digits.
+fn in_groups(hash: &[u8]) -> String {
+    let groups: Vec<String> = hash[..16].chunks(2).map(|pair| data_encoding::HEXLOWER.encode(pair)).collect();
+    groups.join(" ")
 }

@@ -86,6 +86,8 @@ pub enum Condition<'b> {
     Members(&'b [NodeId]),
     /// The admins agreed on this root.
     Root(RootId),
+    /// The root is in effect or, from level 7 on, proposed.
+    ProposedRoot(RootId),
     /// The admins agreed on this committee.
     Committee(EpochRef),
     /// The admins named these recovery holders.
@@ -97,13 +99,13 @@ pub enum Condition<'b> {
     NewRoot(&'b RootSpec),
     /// The same is true after a change of custodians.
     NewCustodians(&'b Reshare),
-    /// The admins agreed on both roots.
+    /// The admins agreed on both roots. From level 7 on, the new one may still be proposed.
     Replacement(RootReplacement),
     /// Another root replaced this one.
     ReplacedRoot(RootId),
     /// The tenant needs only one endorsement, or its rules let one admin rename anyway.
     OneAdminRenames,
-    /// This principal is no admin, not even a suspended one, and has no role.
+    /// Below level 7, this principal is no admin, not even a suspended one, and has no role.
     WithoutRights(PrincipalId),
     /// The statement begins a change, or continues one whose earlier steps are valid. The place of a step exists.
     Linked,

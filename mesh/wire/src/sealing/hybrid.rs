@@ -20,10 +20,10 @@ use super::{MAX_INFO, SealError, SealingPublic};
 use crate::secret::{Secret32, SecretBytes, wipe_deep_stack_after};
 
 /// Length of a public key, in bytes: the ML-KEM-768 key, then the X25519 key.
-pub const PUBLIC: usize = x_wing::ENCAPSULATION_KEY_SIZE;
+pub const PUBLIC: usize = keymesh_kem::xwing::PUBLIC;
 
 /// Length of an encapsulated key, in bytes.
-pub const ENCAPSULATED: usize = x_wing::CIPHERTEXT_SIZE;
+pub const ENCAPSULATED: usize = keymesh_kem::xwing::CIPHERTEXT;
 
 /// An X-Wing public key to seal to. It is checked once, so that sealing cannot fail.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

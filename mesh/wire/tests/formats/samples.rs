@@ -322,6 +322,7 @@ pub fn bodies() -> Vec<Body> {
     ]);
     bodies.extend(succession_bodies());
     bodies.push(Body::WaiveProof(ProofWaiver { subject: Subject::Fleet("web".into()), until: Some(WallTime(12)) }));
+    bodies.push(Body::WaiveBackup(Some(WallTime(12))));
     bodies
 }
 
@@ -384,6 +385,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::ReportNeed(_)
         | Body::ReportUse(_)
         | Body::WaiveProof(_)
+        | Body::WaiveBackup(_)
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)
@@ -459,7 +461,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 107;
+pub const KINDS: usize = 108;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

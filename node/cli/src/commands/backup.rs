@@ -76,16 +76,25 @@ Examples:
 
 The command opens and compares all segments, and never deletes audit records. It refuses the key of a recovery holder.")]
     Prune(prune::Prune),
-    /// Propose that machines use a key for a disk only once continuous backups have it
+    /// Propose the continuous backup that new keys wait for
     #[command(after_help = "\
 Examples:
   keymesh backup require safe.holder
   keymesh backup require safe.holder --committee 2
   keymesh backup require --off
 
-Commands that add a key slot then wait, usually for a few seconds. While too few custodians can write their backups, no machine gets
-a new volume. Existing volumes still open.")]
+`keymesh root holders` usually proposes it. While too few custodians can write their backups, no machine gets a new volume, and no
+gateway stores a secret. Existing ones still open.")]
     Require(require::Require),
+    /// Propose that new keys wait for no backup for a few hours, in an emergency
+    #[command(after_help = "\
+Examples:
+  keymesh backup waive --for 4h
+  keymesh backup waive --end
+
+A disaster can lose the keys that are created meanwhile, until backups work again. A waiver needs endorsements, but no block, so it also
+works in a partition. One admin can end it.")]
+    Waive(require::Waive),
     /// Open a backup completely, check everything in it, and show what it contains
     #[command(after_help = "\
 Examples:
@@ -148,6 +157,7 @@ pub fn run(env: &mut Env, backup: Backup) -> Result<Output, AdminError> {
         Command::Probe(probe) => probe::run(&probe),
         Command::Prune(prune) => prune::run(env, &prune),
         Command::Require(require) => require::run(env, &require),
+        Command::Waive(waive) => waive.run(env),
         Command::Verify(verify) => verify::run(env, &verify),
         Command::Test(test) => test::run(env, &test),
         Command::Restore(restore) => restore::run(env, &restore),

@@ -13,8 +13,12 @@ use keymesh_client::holder::HolderSecret;
 use keymesh_client::known_history::Fingerprint;
 
 use crate::input::confirm::Consent;
+use crate::input::confirm::is_asked;
 use crate::input::holder::read_secret;
 use crate::output::Output;
+
+/// Number of times that a holder can type the copy of a new key.
+const ATTEMPTS: usize = 3;
 
 /// Manage the keys of recovery holders.
 #[derive(Debug, Subcommand)]
@@ -119,9 +123,24 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
 /// Creates a holder's key in the file `out`, or shows it.
 pub fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, AdminError> {
     let show = |secret: &HolderSecret| {
-        print(secret).map_err(|source| AdminError::file("standard output", "show the key on", source))
+        print(secret).map_err(|source| AdminError::file("standard output", "show the key on", source))?;
+        if is_asked(env) { check_copy(env, secret) } else { Ok(()) }
     };
     Ok(Output::summary(&holder::create(env, name, out, show)?))
+}
+
+/// Has the holder type the key, because a wrong copy would otherwise be noticed in a disaster.
+fn check_copy(env: &Env, secret: &HolderSecret) -> Result<(), AdminError> {
+    env.progress("Write this key on paper. Then type it from that paper, to check your copy.");
+    for _ in 0..ATTEMPTS {
+        match read_secret(None) {
+            Ok(copy) if copy.to_text().ct_eq(&secret.to_text()) => return Ok(()),
+            Ok(_) => env.progress("That is another key."),
+            Err(error) => env.progress(error),
+        }
+    }
+    Err(AdminError::usage("your copy is wrong, so there is no card for this key")
+        .hint("destroy the paper, and repeat the command"))
 }
 
 /// Shows a key. Writes it directly, because other output is copied in memory.

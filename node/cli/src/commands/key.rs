@@ -120,7 +120,7 @@ stay open.")]
     /// Retire a key permanently; its ciphertexts remain
     #[command(after_help = "Example:\n  keymesh key deactivate payments/volumes/web-1 --as ann.key")]
     Deactivate(Ending),
-    /// Mark a key as compromised and stop releasing it permanently
+    /// Mark a key as compromised and stop releasing it; only more than half of the admins can undo this
     #[command(after_help = "Example:\n  keymesh key compromised payments/volumes/web-1 --as ann.key")]
     Compromised(Ending),
     /// Propose to erase a key's ciphertexts on all nodes

@@ -5,6 +5,7 @@ mod backups;
 pub(crate) mod can_restart;
 pub mod directory;
 pub(crate) mod hardware;
+mod key_access;
 pub(crate) mod protect;
 mod replace;
 mod report;
@@ -20,11 +21,12 @@ use keymesh_admin::node::admit::admit;
 use keymesh_admin::node::invite::InviteFile;
 use keymesh_admin::node::reconnect::reconnect;
 use keymesh_admin::node::remove::{named_nodes, remove};
+use keymesh_admin::report::new_node::SERVICE_DIRECTORY;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::format::path_text;
 use keymesh_admin::text::view::Detail;
 use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone, is_hint};
-use keymesh_server::node_key::{self, NewProtection, Protection, SecretSource};
+use keymesh_server::node_key::{NewProtection, Protection, SecretSource};
 use keymesh_wire::body::{NO_ADDRESS, NodeCard};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::invite::{Invite, invite_secret};
@@ -103,8 +105,21 @@ In a container, `--out -` prints it.")]
         #[command(flatten)]
         passphrase: PassphraseArgs,
     },
-    /// Encrypt a node's key file with a passphrase, a systemd credential (TPM) or an HSM, or show its protection
+    /// Encrypt a node's key file with the TPM, a passphrase or an HSM, or show its protection
     Protect(protect::Protect),
+    /// Write the passphrase of a key that is sealed to the TPM to a new file, for the service
+    #[command(
+        hide = true,
+        after_help = "Example:\n  keymesh node unseal --config n1/node.toml --out /run/keymesh-node/unsealed"
+    )]
+    Unseal {
+        /// Read this node configuration
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+        /// Create this file, for the owner of its directory
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
     /// Write the public key in the HSM next to a node, for a root that needs it, and generate it if necessary (preview)
     Hardware(hardware::Hardware),
     /// Wait until a restart of this node interrupts nothing, because no other node is missing
@@ -164,9 +179,12 @@ pub(crate) struct InitArgs {
     hints: Vec<String>,
     #[command(flatten)]
     pub backups: backups::BackupArgs,
-    /// Encrypt the node's key from the beginning, as `keymesh node protect --with` does later
+    /// Encrypt the node's key with this [default in /var/lib/keymesh/node: tpm]
     #[arg(long, value_name = "METHOD")]
     protect_with: Option<Method>,
+    /// Leave the key in /var/lib/keymesh/node unencrypted, so that a copy of the disk can act as this node
+    #[arg(long, conflicts_with = "protect_with")]
+    plain_key: bool,
     #[command(flatten)]
     secret: SecretArgs,
 }
@@ -188,18 +206,28 @@ impl InitArgs {
             hints: Vec::new(),
             backups: backups::BackupArgs::default(),
             protect_with: None,
+            plain_key: false,
             secret: SecretArgs::default(),
         }
     }
 
-    /// Returns the protection of the key. Offers one to a user who did not choose it.
+    /// Returns true if the package's service will run the node.
+    fn is_service(&self) -> bool {
+        std::path::absolute(&self.dir).is_ok_and(|dir| dir == Path::new(SERVICE_DIRECTORY))
+    }
+
+    /// Returns the protection of the key. The service needs one, and a user who runs another node is offered one.
     pub(crate) fn protection(&self, env: &Env) -> Result<Option<NewProtection>, AdminError> {
         match self.protect_with {
             Some(method) => self.secret.read(env, method, &self.name).map(Some),
+            None if self.is_service() && !self.plain_key && self.secret.suits_tpm() => {
+                let plain = "to accept that a copy of the disk can act as this node, add --plain-key";
+                self.secret.read(env, Method::Tpm, &self.name).map(Some).map_err(|error| error.hint(plain))
+            }
             None if self.secret != SecretArgs::default() => {
                 Err(AdminError::usage("add --protect-with to encrypt the node's key"))
             }
-            None if is_asked(env) => {
+            None if is_asked(env) && !self.plain_key => {
                 env.progress(
                     "Anyone with a copy of the node's key can act as the node and read its shares of root keys. With a \
                      passphrase, the node asks for it at every start.",
@@ -233,6 +261,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Reconnect => Ok(Output::summary(&reconnect(env)?)),
         Command::Invite { config, out, passphrase } => rewrite_invite(&config, &out, &passphrase),
         Command::Protect(protect) => protect::run(env, &protect),
+        Command::Unseal { config, out } => key_access::hand_over(&config, &out),
         Command::Hardware(command) => hardware::run(&command),
         Command::CanRestart(command) => can_restart::run(&command),
         Command::Remove { nodes, consent } => {
@@ -245,7 +274,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
 fn rewrite_invite(config: &Path, out: &Path, passphrase: &PassphraseArgs) -> Result<Output, AdminError> {
     let mut config = Config::load(config).map_err(failed)?;
     config.advertise = config.advertised_names.look_up(config.advertise, config.listen).map_err(failed)?;
-    let identity = node_key::open(&config.key_file, passphrase.read()?.as_ref()).map_err(failed)?.identity;
+    let identity = key_access::open(&config.key_file, passphrase.read()?)?.identity;
     let card = card(&config, &identity);
     let text = invite(&config, &card, &identity);
     if out == Path::new("-") {

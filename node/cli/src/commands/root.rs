@@ -84,7 +84,7 @@ nothing has to be resealed.")]
     /// Move all keys of a root that may be compromised to another root
     #[command(after_help = "\
 Examples:
-  keymesh root replace --to \"3 of n1 n2 n3 n4 n5\" --as ann.key    # to a new root
+  keymesh root replace --to \"3 of n1 n2 n3 n4 n5\" --same-holders    # to a new root
   keymesh root replace root_51f0a2c4 --with root_00112233         # to an existing one
   keymesh root replace --status                                   # what is left to do
   keymesh root replace --retire                                   # finally, erase the old root
@@ -107,7 +107,10 @@ Examples:
 Each holder creates a card with `keymesh holder new` and keeps the key offline. More than half of the admins have to agree, so
 the others run the same command with the cards that they got from the holders themselves. This endorses the proposal only if
 the cards are equal. The custodians then deal shares to the holders, and keep their own. Enough holders together can open
-everything under the root, and nothing can revoke this.")]
+everything under the root, and nothing can revoke this.
+
+In a new tenant, this also proposes the backup that keys wait for: the one that the custodians write to one of these cards, or to another
+card in their directory.")]
     Holders(holders::NameHolders),
     /// Show that recovery holders can use their shares
     #[command(after_help = "\

@@ -22,6 +22,7 @@ pub enum Command {
     #[command(after_help = "\
 Examples:
   keymesh tenant create acme        # on all nodes, with you as its only admin
+  keymesh tenant create lab --disposable    # its keys wait for no backup
   keymesh tenant create acme --admin ann=ann.key --admin bob=who_51f0… --endorsements 2 --nodes n1 n2 n3 n4 n5 --as ann.key
   keymesh tenant create small --admin ann=ann.key --endorsements 1 --zones aws/eu-west-1a gcp/europe-west1-b --as ann.key
   keymesh tenant create bank --admin ann=ann.key --endorsements 1 --nodes b1 b2 c1 c2 c3 --own c1 c2 c3 --as ann.key
@@ -60,7 +61,8 @@ Example:
   keymesh tenant upgrade acme --as ann.key
 
 More than half of the admins have to agree. If a machine would lose a key that it does not own, the command lists it and stops.
-Below level 6, admins can revoke and repair, but make no other change. New tenants begin with the newest rules.")]
+It also stops unless the tenant requires a backup, or is declared disposable. A tenant below level 6 first rises to that level, without
+conditions. New tenants begin with the newest rules.")]
     Upgrade {
         /// Tenant, by name or id [default: that of --tenant or the context]
         name: Option<String>,
@@ -70,6 +72,9 @@ Below level 6, admins can revoke and repair, but make no other change. New tenan
         /// Accept that machines lose the keys that they neither own nor have borrowed
         #[arg(long, conflicts_with = "keep_sharing")]
         stop_sharing: bool,
+        /// Let its keys wait for no backup, unless it requires one; a disaster can then lose them
+        #[arg(long)]
+        disposable: bool,
         #[command(flatten)]
         consent: Consent,
     },
@@ -166,9 +171,9 @@ pub(crate) struct Create {
     #[arg(value_parser = new_name)]
     name: String,
     /// Add an admin, as NAME=ID, NAME=KEYFILE or an operator's name; repeatable; the signer must be one of them [default: you, if you are an operator]
-    #[arg(long = "admin", value_name = "NAME=ID", requires_all = ["endorsements", "place"])]
+    #[arg(long = "admin", value_name = "NAME=ID", requires = "place")]
     admins: Vec<String>,
-    /// Require this many admins for a guarded change, including the proposer
+    /// Require this many admins for a guarded change, including the proposer [default: 2 from three admins on, otherwise 1]
     #[arg(long, value_name = "M")]
     endorsements: Option<u8>,
     /// Store its data on these nodes, by name or id [default without --admin: all]
@@ -186,6 +191,9 @@ pub(crate) struct Create {
     /// Create it even if a tenant has this name; both can then be selected only by id
     #[arg(long)]
     allow_same_name: bool,
+    /// Let its keys wait for no backup, as for a test; a disaster can then lose them
+    #[arg(long)]
+    disposable: bool,
 }
 
 /// Runs the subcommand.
@@ -199,12 +207,32 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         super::advise_for(env, name.as_deref());
     }
     match command {
-        Command::Create(Create { name, admins, endorsements, nodes, zones, lessees, own, allow_same_name }) => {
+        Command::Create(Create {
+            name,
+            admins,
+            endorsements,
+            nodes,
+            zones,
+            lessees,
+            own,
+            allow_same_name,
+            disposable,
+        }) => {
             // The first tenant becomes the default.
             if env.context.tenant.is_some() {
                 super::advise_for(env, Some(&name));
             }
-            let new = NewTenant { name, admins, endorsements, nodes, zones, lessees, own, allow_same_name };
+            let new = NewTenant {
+                name,
+                admins,
+                endorsements,
+                nodes,
+                zones,
+                lessees,
+                own,
+                allow_same_name,
+                is_disposable: disposable,
+            };
             let procedure = tenant::create(env, new)?;
             Consent::GIVEN.follow(env, procedure)
         }
@@ -215,13 +243,16 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
             apply(env, tenant::describe(env, edits)?)
         }
         Command::Set { endorsements } => apply(env, tenant::set_endorsements(env, endorsements)?),
-        Command::Upgrade { name, keep_sharing, stop_sharing, consent } => {
+        Command::Upgrade { name, keep_sharing, stop_sharing, disposable, consent } => {
             let shared = match (keep_sharing, stop_sharing) {
                 (true, _) => SharedKeys::Keep,
                 (_, true) => SharedKeys::Stop,
                 _ => SharedKeys::Refuse,
             };
-            consent.apply(env, upgrade::tenant_with(env, name.as_deref(), shared)?)
+            consent.apply(
+                env,
+                upgrade::tenant_with(env, name.as_deref(), upgrade::Choices { shared, is_disposable: disposable })?,
+            )
         }
         Command::PostQuantum(command) => post_quantum::run(env, &command),
         Command::TrustReport { name, all } => {

@@ -59,7 +59,7 @@ const WITHOUT_TENANT: &[&str] = &[
     "tenant create",
     "tenant list",
 ];
-const WITH_TENANT: &[&str] = &["backup require", "backup test", "node add"];
+const WITH_TENANT: &[&str] = &["backup require", "backup test", "backup waive", "node add"];
 
 static SELECTED: Mutex<Selection> = Mutex::new(Selection { tenant: None, context: None, is_command: |_| false });
 

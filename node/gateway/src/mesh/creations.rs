@@ -41,7 +41,7 @@ impl OpenCreations {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add(&self, caller: &Caller, key: KeyId) {
+    pub(super) fn add(&self, caller: &Caller, key: KeyId) {
         let mut all = self.lock();
         if all.len() >= MAX_OPEN {
             all.pop_front();

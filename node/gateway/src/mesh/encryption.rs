@@ -1,7 +1,7 @@
 //! Encrypts and decrypts data under the keys of clients.
 //!
-//! Encrypting needs no custodian once this gateway has the version's value. A new version of a key is used only after the
-//! custodians have decrypted something with it, and the gateway returns to an earlier one only if the mesh has lost it.
+//! Encrypting needs no custodian once this gateway has the version's value. A new version of a key is used only after it
+//! has been in a backup, and the custodians have decrypted something with it. The gateway returns to an earlier one only if the mesh has lost it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,6 +25,8 @@ use crate::service::{Caller, Encrypted, Item, ServiceError};
 
 /// Time after which a gateway looks for a newer version of a key.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The number of a key's newest versions among which a gateway looks for one that is in a backup.
+const MAX_TRIED_VERSIONS: usize = 4;
 
 /// The keys that encrypt data.
 #[derive(Debug)]
@@ -131,9 +133,22 @@ impl Encryption {
                 None => return Ok(()),
             }
         }
-        let wanted = self.objects.wanted(&keyring, key, &newest).await?;
-        self.try_out(caller, &wanted).await?;
-        self.switch(key, newest).await
+        // A gateway without a present version may start while the newest ones wait for a backup.
+        let is_earlier =
+            |one: &&SurveyedVersion| !stored.late.contains(&one.version) && self.current.is_newer(&key, one);
+        let earlier = stored.versions.iter().rev().skip_while(|one| **one != newest).skip(1).filter(is_earlier);
+        let mut failure = ServiceError::NotFound;
+        for version in [&newest].into_iter().chain(earlier).take(MAX_TRIED_VERSIONS) {
+            let wanted = self.objects.wanted(&keyring, key, version).await?;
+            match self.objects.backups.before_use(&wanted).await {
+                Ok(()) => {
+                    self.try_out(caller, &wanted).await?;
+                    return self.switch(key, *version).await;
+                }
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
     }
 
     /// Forgets the present version of a key, which a survey did not show, if no custodian has it.

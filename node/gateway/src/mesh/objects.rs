@@ -17,6 +17,7 @@ use keymesh_wire::entries::{KeyEntry, KeyQuery, Page};
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{DocumentId, KeyId, KeyringId, NodeId, VersionId};
 
+use super::backups::Backups;
 use super::connections::{Answers, Connections};
 use super::creations::OpenCreations;
 use super::current::CurrentVersions;
@@ -53,6 +54,7 @@ pub(crate) struct Objects {
     pub custodians: Arc<Custodians>,
     pub requests: Requests,
     pub values: Values,
+    pub backups: Backups,
     pub document: DocumentId,
     lists: Mutex<BTreeMap<KeyringId, Arc<List>>>,
     pub(super) indexes: IndexKeys,
@@ -90,10 +92,21 @@ impl Objects {
         requests: Requests,
         current: Arc<CurrentVersions>,
     ) -> Self {
-        let values = Values::new(requests.clone());
+        let (values, backups) = (Values::new(requests.clone()), Backups::new(connections.clone()));
         let (lists, indexes) = (Mutex::default(), IndexKeys::new(current));
         let (submissions, open_creations) = (Submissions::new(connections.clone(), document), OpenCreations::default());
-        Self { connections, custodians, requests, values, document, lists, indexes, submissions, open_creations }
+        Self {
+            connections,
+            custodians,
+            requests,
+            values,
+            backups,
+            document,
+            lists,
+            indexes,
+            submissions,
+            open_creations,
+        }
     }
 
     fn list(&self, keyring: &KeyringId) -> Arc<List> {

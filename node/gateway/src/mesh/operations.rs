@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use keymesh_wire::backup::confirmation::BackupConfirmed;
 use keymesh_wire::body::{ClientOperation, ClientProtocol, KeyState};
 use keymesh_wire::gateway::TangMachine;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, VersionId};
@@ -85,8 +86,22 @@ impl MeshService {
             // A client that is restricted to some keys could not use a new one.
             return Err(ServiceError::Refused);
         }
-        let stored = self.objects.create(caller, &keyring, &new).await?;
-        Ok((*stored.object).clone())
+        let before = self.objects.backups.before_write(&keyring).await?;
+        let stored = self.in_turn(self.objects.create(caller, &keyring, &new)).await?;
+        self.complete_creation(caller, &keyring, before, &stored).await
+    }
+
+    /// Returns a new object once it is in the backup. Otherwise, its client can repeat the creation.
+    async fn complete_creation(
+        &self,
+        caller: &Caller,
+        keyring: &Keyring,
+        before: BackupConfirmed,
+        stored: &Stored,
+    ) -> Result<Object, ServiceError> {
+        let key = stored.object.key;
+        let saved = self.objects.backups.after_write(keyring, before, (key, stored.newest().version)).await;
+        saved.map(|()| (*stored.object).clone()).inspect_err(|_| self.objects.open_creations.add(caller, key))
     }
 
     pub(super) async fn resume_creation_for(
@@ -95,8 +110,11 @@ impl MeshService {
         is_repeated: ObjectTest,
     ) -> Result<Option<Object>, ServiceError> {
         let keyring = self.permitted_keyring(caller, &[ClientOperation::Write]).await?;
-        let stored = self.objects.resume_creation(caller, &keyring, is_repeated).await?;
-        Ok(stored.map(|stored| (*stored.object).clone()))
+        let before = self.objects.backups.before_write(&keyring).await?;
+        match self.in_turn(self.objects.resume_creation(caller, &keyring, is_repeated)).await? {
+            Some(stored) => self.complete_creation(caller, &keyring, before, &stored).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     pub(super) async fn add_version_for(
@@ -111,7 +129,9 @@ impl MeshService {
         check_length("the attributes", attributes.len(), ATTRIBUTE_BYTES)?;
         let keyring = self.permitted_keyring(caller, &[ClientOperation::Write]).await?;
         self.ensure_key_permitted(caller, &key)?;
-        let stored = self.objects.add_version(caller, &keyring, key, last, &value, attributes).await?;
+        let before = self.objects.backups.before_write(&keyring).await?;
+        let stored = self.in_turn(self.objects.add_version(caller, &keyring, key, last, &value, attributes)).await?;
+        self.objects.backups.after_write(&keyring, before, (key, stored.newest().version)).await?;
         // The version is stored in any case, and the gateway finds it when it next looks for a newer one.
         if let Err(error) = self.encryption.added(caller, &keyring, key, stored.newest(), value.bytes()).await {
             tracing::warn!(%key, %error, "the new version of a key does not encrypt data yet");
@@ -254,6 +274,8 @@ impl MeshService {
         let keyring = self.permitted_keyring(caller, &[ClientOperation::Exchange]).await?;
         self.ensure_key_permitted(caller, &key)?;
         let wanted = self.objects.version(caller, &keyring, key, None).await?;
+        // Only a machine that binds a disk asks for this.
+        self.objects.backups.before_use(&wanted).await?;
         self.objects.requests.tang_key(caller, &wanted, tang_machine(machine, token), TIMEOUT).await
     }
 

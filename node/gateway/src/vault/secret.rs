@@ -343,7 +343,7 @@ mod tests {
         };
         assert_eq!(raised(found), [(1, false), (2, true), (3, true), (4, false), (5, false)]);
 
-        // These are the attributes of 0.5.0. With a version that no client was told about, the numbers are unknown.
+        // These are the attributes of 0.5.0. With a version from a write that timed out, the numbers are unknown.
         let of_release = |values: &[u8]| raised(secret(&object(values, shortened.clone())));
         assert_eq!(of_release(&[1, 2, 3, 4, 5]), [(1, true), (2, true), (3, true), (4, false), (5, false)]);
         assert_eq!(of_release(&[1, 9, 2, 3, 4, 5]), [(4, false), (5, false)]);

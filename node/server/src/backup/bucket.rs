@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::http::StatusCode;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use keymesh_advisor::conditions::FailureCause;
+use keymesh_client::system::NO_DEFAULT_ADDRESSES;
 use keymesh_wire::backup::segment::SEGMENT_BYTES;
 use keymesh_wire::carried::CarriedText;
 use keymesh_wire::text::TextFileError;
@@ -35,8 +36,6 @@ const MAX_NAMES: usize = 10_000_000;
 const NODE_DEPTH: usize = 2;
 /// Maximum size of a file with credentials.
 const CREDENTIALS_BYTES: usize = 64 * 1024;
-/// If this variable is set, as in tests, no program asks a metadata service.
-const NO_DEFAULT_ADDRESSES: &str = "KEYMESH_NO_DEFAULT_ADDRESSES";
 
 /// The handling of failed requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

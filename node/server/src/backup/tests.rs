@@ -6,7 +6,7 @@ use keymesh_client::holder::{HolderCard, HolderSecret};
 use keymesh_client::system::randomness;
 use keymesh_wire::backup::segment::{Entry, Label, Segment, Series};
 use keymesh_wire::body::BackupRequirement;
-use keymesh_wire::ids::{BlobHash, DocumentId, KeyId, MeshId, StatementId, VersionId};
+use keymesh_wire::ids::{BlobHash, DocumentId, MeshId, StatementId};
 use keymesh_wire::sign::Identity;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -180,38 +180,36 @@ async fn only_an_acknowledged_segment_for_the_right_recipient_confirms_a_version
     let (disk, secret, backups) = (Disk::new(), HolderSecret::generate(&mut randomness()), Backups::new(1));
     let (folder, identity) = (disk.folder.path(), Arc::new(Identity::generate(&mut randomness())));
     let recipient = BackupRequirement::recipient((&secret.sealing().public(), secret.hybrid().public()));
-    let version = |number| (KeyId::from_bytes([1; 32]), VersionId::from_bytes([number; 16]));
+    let has = |positions: &Positions| backups.reached(positions, &recipient).iter().any(|skipped| skipped.is_empty());
+    let (first, other) = (backups.positions(), BlobHash::of(b"other"));
     let task = tokio::spawn(
         Writer::all(&config(folder, &secret), &backups, &disk.data, &identity).remove(0).run(ThreeRecords),
     );
-    until("a failure", || backups.destinations[0].outcome().failing_since.is_some()).await;
-    assert!(!backups.confirms(&recipient, version(1), BTreeSet::is_empty), "there is no base");
+    until("a failure", || backups.readiness(&recipient) == Readiness::Failing).await;
+    assert!(!has(&first), "there is no base");
     fs::create_dir(folder.join("backups")).expect("created");
-    until("a confirmation", || backups.confirms(&recipient, version(1), BTreeSet::is_empty)).await;
-    assert!(
-        !backups.confirms(&BlobHash::of(b"other"), version(1), BTreeSet::is_empty)
-            && !backups.writes_to(&BlobHash::of(b"other"))
-    );
+    until("a confirmation", || has(&first) && backups.readiness(&recipient) == Readiness::Working).await;
+    assert!(backups.reached(&first, &other).is_empty() && backups.readiness(&other) == Readiness::Lacking);
 
     backups.note(&[disk.ciphertext(b"second")]);
-    assert!(
-        backups.confirms(&recipient, version(1), BTreeSet::is_empty)
-            && !backups.confirms(&recipient, version(2), BTreeSet::is_empty)
-    );
+    let second = backups.positions();
+    assert!(has(&first) && !has(&second));
     // The node stays busy.
     until("the second version", || {
         backups.note(&[disk.statement(b"other")]);
-        backups.confirms(&recipient, version(2), BTreeSet::is_empty)
+        has(&second)
     })
     .await;
     let all = segments(&folder.join("backups"), &secret);
     assert!(all.iter().any(|(_, entries)| entries.contains(&Entry::Ciphertext(b"second".to_vec()))));
 
     backups.note(&[Item::Ciphertext(DOCUMENT, BlobHash::of(b"unreadable"))]);
-    until("a version that does not need it", || backups.confirms(&recipient, version(3), |_| true)).await;
+    let third = backups.positions();
+    backups.hurry();
+    until("a version that does not need it", || !backups.reached(&third, &recipient).is_empty()).await;
     backups.note(&[disk.ciphertext(b"unreadable")]);
-    assert!(!backups.confirms(&recipient, version(3), BTreeSet::is_empty), "only the node has it again");
-    until("the repaired ciphertext", || backups.confirms(&recipient, version(3), BTreeSet::is_empty)).await;
+    assert!(!has(&third), "only the node has it again");
+    until("the repaired ciphertext", || has(&third)).await;
     task.abort();
 }
 

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use keymesh_advisor::conditions::FailureCause;
@@ -17,7 +18,7 @@ use keymesh_wire::ids::{BlobHash, MeshId};
 use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::sealing::hybrid::HybridPublic;
 use keymesh_wire::sign::Identity;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::bucket::{Bucket, BucketError, Retries};
 use super::location::Location;
@@ -27,7 +28,7 @@ use crate::clock;
 use crate::config::{Backup, Config};
 use crate::forward::progress::Progress;
 
-/// Minimum time between two segments with changes, because providers charge for each object.
+/// Minimum time between two segments with changes, unless a client waits, because providers charge for each object.
 const CHANGES_INTERVAL: Duration = Duration::from_secs(2);
 /// Time after which an idle node writes an empty segment, which shows that nothing is missing.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -154,7 +155,8 @@ impl Writer {
             } else {
                 CHANGES_INTERVAL
             };
-            if is_due(caught_up, interval) {
+            let is_awaited = self.target.destination.awaited.load(Ordering::SeqCst) > sealed;
+            if is_awaited || is_due(caught_up, interval) {
                 let started = Instant::now();
                 let (segment, content);
                 (state, segment, content) = self.blocking(move |target| target.next_segment(state)).await?;
@@ -171,6 +173,7 @@ impl Writer {
                     (outcome.reach, outcome.stored) = (content.reach, position);
                     outcome.skipped = state.base.skipped.clone();
                 }
+                self.target.destination.outcomes.send_replace(());
             }
             let has_base = limit < u64::MAX;
             if has_base && log.head() > *sent && is_due(audit_caught_up, AUDIT_INTERVAL) {
@@ -187,7 +190,7 @@ impl Writer {
                 self.ensure_intact().await?;
                 checked = Some(Instant::now());
             } else if caught_up.is_some() {
-                sleep(POLL_INTERVAL).await;
+                let _ = timeout(POLL_INTERVAL, self.target.destination.wake.notified()).await;
             }
         }
         Ok(())
@@ -240,6 +243,7 @@ impl Writer {
             tracing::warn!(to, %error, "cannot write the backup; retrying, and releases continue");
         }
         self.target.destination.outcome().failing_since.get_or_insert_with(std::time::Instant::now);
+        self.target.destination.outcomes.send_replace(());
         sleep(self.retry_delay).await;
         self.retry_delay = (self.retry_delay * 2).min(MAX_RETRY_DELAY);
     }
@@ -263,11 +267,12 @@ impl Target {
         let hashes =
             recipients.iter().flatten().map(|(_, sealing, hybrid)| BackupRequirement::recipient((sealing, hybrid)));
         let hashes = Some(hashes.collect());
-        if self.destination.confirmations().recipients != hashes {
+        let mut outcome = self.destination.outcome();
+        if outcome.recipients != hashes {
             // The earlier runs were for others.
-            self.destination.outcome().reach = None;
-            self.destination.confirmations().recipients = hashes;
+            (outcome.reach, outcome.recipients) = (None, hashes);
         }
+        drop(outcome);
         let recipients = recipients.map_err(|why| BucketError::new(FailureCause::UnreadableFile, why))?;
         let run = |series| {
             RunWriter::new(

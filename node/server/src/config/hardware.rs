@@ -36,7 +36,7 @@ impl HardwareKey {
             SecretSource::Credential(name) => format!("pin_credential = {}", quoted(name)),
             SecretSource::File(path) => format!("pin_file = {}", quoted(&path.to_string_lossy())),
             // The file has no field for it.
-            SecretSource::Descriptor => String::new(),
+            SecretSource::Descriptor | SecretSource::Tpm(_) => String::new(),
         };
         let (module, token, key) = (quoted(&module.to_string_lossy()), quoted(token), quoted(key));
         format!("[hardware]\nmodule = {module}\ntoken = {token}\nkey = {key}\n{pin}")

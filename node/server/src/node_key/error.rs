@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use keymesh_client::passphrase_input::PassphraseError;
+use keymesh_client::tpm::sealing::{DEVICE, SealError};
 
 use super::protection::SecretSource;
 use super::token::TokenError;
@@ -42,9 +43,18 @@ pub enum NodeKeyError {
     /// systemd did not provide the credential.
     #[error(
         "there is no systemd credential {name}; add `LoadCredentialEncrypted={name}:FILE` to the service. Outside of the service, \
-         pass its content with --passphrase-fd"
+         pass its content or the recovery passphrase with --passphrase-fd"
     )]
     NoCredential { name: String },
+    #[error("cannot seal the node's key, because this machine has no TPM ({DEVICE}); give it a virtual one")]
+    NoTpm,
+    #[error("cannot seal the node's key to the TPM {device}: {source}; that usually needs root")]
+    Seal { device: PathBuf, source: SealError },
+    #[error(
+        "the node's key is sealed to a TPM, and does not open: {why}. Outside of the service, this needs root. If the TPM is lost, \
+         run `keymesh node protect --with tpm`, and give it the recovery passphrase with --current-passphrase-fd"
+    )]
+    Unseal { why: String },
     #[error("key file {path} does not open with the passphrase from {from}; correct the passphrase")]
     WrongPassphrase { path: PathBuf, from: SecretSource },
     #[error("cannot derive a key from the passphrase or PIN: {what}; this needs 64 MiB of memory")]
@@ -84,6 +94,9 @@ impl NodeKeyError {
             | Self::NoPassphrase { .. }
             | Self::NotGiven
             | Self::NoCredential { .. }
+            | Self::NoTpm
+            | Self::Seal { .. }
+            | Self::Unseal { .. }
             | Self::WrongPassphrase { .. }
             | Self::Derivation { .. }
             | Self::OtherToken { .. } => false,

@@ -43,6 +43,8 @@ pub enum SecretSource {
     Credential(String),
     /// The option `--passphrase-fd`.
     Descriptor,
+    /// This machine's TPM, which opens these bytes.
+    Tpm(#[serde(with = "keymesh_wire::codec::base64")] Vec<u8>),
 }
 
 /// A protection to apply to a key file.
@@ -180,6 +182,7 @@ impl SecretSource {
                 Ok(passphrase_input::at_terminal("Passphrase of the node's key")?)
             }
             Self::Descriptor => Err(NodeKeyError::NotGiven),
+            Self::Tpm(sealed) => super::tpm::open(sealed),
         }
     }
 }
@@ -190,6 +193,7 @@ impl fmt::Display for SecretSource {
             Self::File(path) => write!(f, "{}", path.display()),
             Self::Credential(name) => write!(f, "systemd credential {name}"),
             Self::Descriptor => f.write_str("--passphrase-fd"),
+            Self::Tpm(_) => f.write_str("this machine's TPM"),
         }
     }
 }

@@ -85,6 +85,7 @@ impl Node {
         let quote = ShownQuote::of(&request, request.tenant, asked.quote.as_deref())?;
         let view = self.view();
         let tenant = served(&view, &request.tenant)?.tenant();
+        self.spare_versions(tenant, request.root)?;
         self.spend(&allowance.enrolments, &self.shared.enrolments, 1)?;
         if !tenant.has(Rule::KEYS_HAVE_OWNERS) {
             return Err(WireError::because(Code::Refused, Reason::NoOwnKeys));

@@ -40,7 +40,7 @@ impl Node {
         caller: Option<&Caller>,
         allowance: &Allowance,
     ) -> Result<QuorumReleased, WireError> {
-        self.ensure_serving()?;
+        self.ensure_releasing().await?;
         let GatewayUse { request: envelope, ref without, quote } = asked;
         let request = open_request::<GatewayRequest>(&envelope, without, caller, |request| request.tenant)?;
         let view = self.view();

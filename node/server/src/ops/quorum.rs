@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use super::{Allowance, Caller, Node, REFUSED_BY_CUSTODIANS, served};
 use crate::gather::ResponseCollector;
-use crate::node::required_backup::awaits_backup;
+use crate::node::required_backup::BackupWait;
 use crate::{clock, custodian};
 
 /// Maximum number of custodians that an agent may exclude: as many as a root has.
@@ -75,7 +75,7 @@ impl Node {
         allowance: &Allowance,
     ) -> Result<QuorumReleased, WireError> {
         let started = Instant::now();
-        self.ensure_serving()?;
+        self.ensure_releasing().await?;
         let QuorumRelease { request: envelope, ref without, quote } = asked;
         let request = open_request::<QuorumRequest>(&envelope, without, caller, |request| request.tenant)?;
         self.wait_for_votes(request.tenant, request.agent).await;
@@ -86,9 +86,8 @@ impl Node {
         let mut asked = as_release(&request, remembered);
         let shown = ShownQuote::of(&request, request.tenant, quote.as_deref())?;
         asked.remembered.quote = Attestation::of(shown, request.issued, &view, clock::wall());
-        if request.receipt.is_for_new_slot() {
-            self.spare_approvals(&view, &asked, Source::Custodians)?;
-        }
+        let new = request.receipt.new_use();
+        self.spare_approvals(&view, (&asked, new), Source::Custodians)?;
         self.count_opening(&view, &mut asked, Source::Custodians).await?;
         let decided = custodian::decide_quorum(self, &view, &request, hybrid.as_ref(), asked.remembered.clone());
         let mut record = decided.record().clone();
@@ -118,9 +117,9 @@ impl Node {
             self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
         }
         let lacks_quorum = answered.as_ref().is_err_and(|error| error.code == Code::QuorumUnavailable);
-        let may_wait = request.receipt.is_for_new_slot() && tenant.required_backup.is_some();
+        let may_wait = tenant.awaits_backup_for(new, clock::wall());
         if lacks_quorum && may_wait && collector.only_lacks_ready_custodians(is_not_ready.then_some(self.me)) {
-            return Err(awaits_backup());
+            return Err(self.awaited_backup(&view, &record, new).unwrap_or(BackupWait::Pending).into());
         }
         // An agent that excludes custodians could cause the failure itself.
         if lacks_quorum && without.is_empty() {

@@ -12,13 +12,12 @@ use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::GenerationRef;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{NodeId, VersionId};
-use keymesh_wire::receipt::VerifiedReceipt;
+use keymesh_wire::receipt::{NewUse, VerifiedReceipt};
 use keymesh_wire::secret::SecretBytes;
 
 use super::{Allowance, LEASE_TIMEOUT, Node, served};
 use crate::clock;
 use crate::node::Command;
-use crate::node::required_backup::awaits_backup;
 
 /// A key for an authorised agent. The door seals it to the session.
 #[derive(Debug)]
@@ -44,15 +43,15 @@ impl Node {
         receipt: Option<&VerifiedReceipt>,
         allowance: &Allowance,
     ) -> Result<Released, WireError> {
-        self.release_for_slot(request, receipt, false, allowance).await
+        self.release_for(request, receipt, None, allowance).await
     }
 
-    /// Like [`Node::release`], for an agent that says whether it adds a key slot, which may have to wait for a backup.
-    pub(crate) async fn release_for_slot(
+    /// Like [`Node::release`], for an agent that names a new use of the key, which may have to wait for a backup.
+    pub(crate) async fn release_for(
         self: &Arc<Self>,
         request: &ReleaseRequest,
         receipt: Option<&VerifiedReceipt>,
-        is_for_new_slot: bool,
+        new: Option<NewUse>,
         allowance: &Allowance,
     ) -> Result<Released, WireError> {
         let started = Instant::now();
@@ -60,12 +59,10 @@ impl Node {
         let remembered = RequestHistory { quote, link, ..self.custodian.memory.history(receipt) };
         let request = &mut ReleaseRequest { remembered, ..request.clone() };
         loop {
-            self.ensure_serving()?;
+            self.ensure_releasing().await?;
             let view = self.view();
             served(&view, &request.tenant)?;
-            if is_for_new_slot {
-                self.spare_approvals(&view, request, Source::Lessee)?;
-            }
+            self.spare_approvals(&view, (request, new), Source::Lessee)?;
             self.count_opening(&view, request, Source::Lessee).await?;
             let (decision, mut record) = decide(&view, request, clock::now());
             record.receipt = receipt.map(|shown| shown.envelope.clone());
@@ -79,8 +76,8 @@ impl Node {
                         self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
                         return Err(WireError::refused());
                     }
-                    if is_for_new_slot && self.awaited_backup(&view, &record).is_some() {
-                        return Err(awaits_backup());
+                    if let Some(wait) = self.awaited_backup(&view, &record, new) {
+                        return Err(wait.into());
                     }
                     let version = grant.version();
                     // If another thread writes the record, the curve arithmetic runs in the meantime.

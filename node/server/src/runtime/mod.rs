@@ -9,6 +9,7 @@
 
 pub mod addresses;
 pub mod core;
+mod departure;
 pub(crate) mod dispatch;
 pub mod hardware;
 pub mod health;
@@ -264,7 +265,7 @@ impl Running {
             metrics,
             audit,
             keeper,
-            backups: Backups::of(&config.backup),
+            backups: Backups::of(&config.backup, data.path()),
             addresses,
             transport,
             commands,
@@ -429,11 +430,15 @@ fn start_tasks(
         critical.spawn("copies of audit records", record_copies::writer::run(node.clone())),
         critical.spawn("audit records of other nodes", record_copies::keeper::open(node.clone())),
     ];
+    tasks.push(tokio::spawn(departure::check(node.clone())));
     if let Some(token) = &node.hardware {
         tasks.push(critical.spawn("hardware term", hardware::watch(node.clone(), token.clone())));
     }
     for forwarding in forwarding {
         tasks.push(critical.spawn("forwarding of audit records", forwarding.run(node.clone())));
+    }
+    if !config.backup.destinations.is_empty() {
+        tasks.push(critical.spawn("versions in backups", crate::node::confirm_versions::run(node.clone())));
     }
     for writer in Writer::all(config, &node.backups, &stored, &node.identity) {
         tasks.push(critical.spawn("continuous backups", writer.run(node.clone())));

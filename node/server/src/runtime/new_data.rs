@@ -7,6 +7,7 @@ use keymesh_wire::ids::{BlobHash, DocumentId, MeshId};
 
 use super::open::{FIRST_BLOCK, RESTORED};
 use super::recover::open_store;
+use crate::backup::ConfirmedVersions;
 use crate::disk::cold_store::put_link;
 use crate::disk::error::DiskError;
 use crate::disk::{Batch, Ciphertexts, DataDir, RedbStore, Store as _};
@@ -25,7 +26,9 @@ pub struct NewData {
     waiting: Vec<(BlobHash, Vec<u8>)>,
     size: usize,
     document: DocumentId,
-    _data: DataDir,
+    /// Everything here comes from a backup.
+    confirmed: ConfirmedVersions,
+    data: DataDir,
 }
 
 impl NewData {
@@ -37,7 +40,8 @@ impl NewData {
         let data = DataDir::take(dir)?;
         let store = open_store(mesh, &data, &mut Vec::new())?.store;
         let ciphertexts = data.ciphertexts()?.ciphertexts;
-        Ok(Self { mesh, store, ciphertexts, waiting: Vec::new(), size: 0, document: mesh.into(), _data: data })
+        let confirmed = ConfirmedVersions::open(data.path());
+        Ok(Self { mesh, store, ciphertexts, waiting: Vec::new(), size: 0, document: mesh.into(), confirmed, data })
     }
 
     /// Writes a document. The node will follow the same blocks and restores, and accept no other first block of the mesh.
@@ -99,6 +103,11 @@ impl NewData {
         let waiting = std::mem::take(&mut self.waiting);
         self.size = 0;
         let named: Vec<(BlobHash, &[u8])> = waiting.iter().map(|(hash, bytes)| (*hash, &**bytes)).collect();
-        if named.is_empty() { Ok(()) } else { self.ciphertexts.put_all(self.document, &named) }
+        if named.is_empty() {
+            return Ok(());
+        }
+        self.ciphertexts.put_all(self.document, &named)?;
+        let hashes = Vec::from_iter(named.iter().map(|(hash, _)| *hash));
+        self.confirmed.add(&hashes).map_err(DiskError::io(self.data.path(), "write to"))
     }
 }

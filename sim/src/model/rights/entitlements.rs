@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_wire::body::{
     Body, CommitteeSpec, EpochRef, HolderSet, NewHalt, Placement, Reshare, Role, RootSpec, Scope,
 };
-use keymesh_wire::ids::{KeyringId, NodeId, StatementId};
+use keymesh_wire::ids::{KeyringId, NodeId, RootId, StatementId};
 
 use super::{Needs, Rights, Viewpoint, needs, widens};
 use crate::model::blocks::replaces_voters;
@@ -38,6 +38,13 @@ impl<'s> Rights<'s> {
             }
         }
         all
+    }
+
+    /// Returns true if decisions may name this root before the admins have agreed on it.
+    fn is_proposed_root(&self, from: Viewpoint<'s>, root: RootId) -> bool {
+        let place =
+            self.log.place(&root.into()).filter(|place| self.sees(from, *place) && self.holds(from.stage, *place));
+        self.is_at_level_7() && place.is_some_and(|place| matches!(self.log.body(place), Some(Body::ProposeRoot(_))))
     }
 
     /// Returns the recovery holders that a statement in effect names.
@@ -89,6 +96,7 @@ impl<'s> Rights<'s> {
             self.namespace_of(from, keyring).is_some() && self.may(from, &who, role, Scope::Keyring(*keyring))
         };
         match self.log.at(place).signed_body().unwrap_or(body) {
+            _ if self.is_founders_setting(place) => self.is_admin(from, &who),
             Body::Step(_) | Body::ProposeChange(_) => self.may_continue_change(stage, place),
             Body::MeshGenesis(_) | Body::TenantGenesis(_) => place == 0 && self.founders.contains(&who),
             Body::Endorse(target) => {
@@ -189,12 +197,12 @@ impl<'s> Rights<'s> {
             | Body::SetInheritance(_)
             | Body::LendKey(_)
             | Body::DeclareUnused(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
-            Body::WaiveProof(_) => tenant && self.is_at_level_7() && self.is_admin(from, &who),
+            Body::WaiveProof(_) | Body::WaiveBackup(_) => tenant && self.is_at_level_7() && self.is_admin(from, &who),
             Body::UndoDeactivations(undone) => {
                 let has_rights = self.admins_from(from).contains(&undone.author)
                     || self.placed(from).contains_key(&undone.author)
                     || self.grants_from(from).iter().any(|given| given.what.0 == undone.author);
-                tenant && self.is_at_level_6() && self.is_admin(from, &who) && !has_rights
+                tenant && self.is_at_level_6() && self.is_admin(from, &who) && (!has_rights || self.is_at_level_7())
             }
             Body::Approve(word) => {
                 tenant
@@ -233,7 +241,7 @@ impl<'s> Rights<'s> {
             }
             Body::NameHolders(new) => {
                 let sharing = EpochRef { root: new.root, committee: 0, epoch: 0 };
-                let is_root = !self.sharings(from, &sharing).is_empty();
+                let is_root = !self.sharings(from, &sharing).is_empty() || self.is_proposed_root(from, new.root);
                 tenant && self.is_at_level_3() && is_root && self.is_admin(from, &who)
             }
             Body::DealToHolders(new) => {
@@ -249,7 +257,10 @@ impl<'s> Rights<'s> {
             }
             Body::ReplaceRoot(new) => {
                 let is_root = |root| !self.sharings(from, &EpochRef { root, committee: 0, epoch: 0 }).is_empty();
-                self.is_at_level_3() && is_root(new.root) && is_root(new.by) && self.is_admin(from, &who)
+                self.is_at_level_3()
+                    && is_root(new.root)
+                    && (is_root(new.by) || self.is_proposed_root(from, new.by))
+                    && self.is_admin(from, &who)
             }
             Body::RetireRoot(new) => {
                 let is_replaced = self.log.of_kind("replace-root").any(|place| {

@@ -88,7 +88,11 @@ impl Run {
         match (self.place(3), self.fleets.members[victim].last_version.clone()) {
             (0, Some(seen)) => self.send_version(node, member, VersionRequest { key: self.own_key(member, 2), ..seen }),
             (1, _) => self.generate_version(node, member, self.own_key(victim, 1)),
-            _ => self.generate_version(node, member, self.own_key(member, 9)),
+            _ => {
+                // The first number is possible from level 7 on.
+                let number = [9, 65][member % 2];
+                self.generate_version(node, member, self.own_key(member, number))
+            }
         }
     }
 

@@ -4,13 +4,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, thread};
 
+use keymesh_wire::body::{Body, CustodyClass, NewKeyring};
 use keymesh_wire::ids::BlobHash;
+use keymesh_wire::statement::CheckedStatement;
 
 use super::Step;
 use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FIRST_KEY, Key, KeyState};
+use crate::setup::Tenant;
 
 /// Time for which a node lacks a ciphertext before it reports that.
 const WARNING_DELAY: Duration = Duration::from_secs(40);
@@ -26,6 +29,7 @@ pub const STEPS: &[Step] = &[
         weight: |model| model.weight(model.unfinished() == 0, 1),
         run: damage_all_copies,
     },
+    Step { name: "damage-capsule", weight: |model| model.weight(model.unfinished() == 0, 1), run: damage_capsule },
 ];
 
 /// A node loses a key whose destruction can still be cancelled, and gets it back.
@@ -43,23 +47,66 @@ fn damage_destroyed_key(life: &mut Life) -> Result<(), Fault> {
 
 /// All nodes lose a key. `status` warns until one of them gets its file back.
 fn damage_all_copies(life: &mut Life) -> Result<(), Fault> {
-    let (hash, all) = (ciphertext(life, FIRST_KEY)?, life.indexes(&life.model.running_nodes()));
-    let repaired = life.net.at(&life.dice.pick(&life.model.root().custodians));
     life.say(format!("all copies of {FIRST_KEY} are damaged, until one node gets its file back"));
-    life.soon(|| Cell::find(life, repaired, &hash))?;
-    life.net.kill(&all);
-    let intact = Cell::find(life, repaired, &hash)?;
-    all.iter().filter_map(|index| Cell::find(life, *index, &hash).ok()).try_for_each(Cell::damage)?;
-    life.net.start(&all)?;
+    let (repaired, intact) = damage_everywhere(life, &ciphertext(life, FIRST_KEY)?)?;
     check_erasable_nodes(life)?;
     thread::sleep(WARNING_DELAY);
     life.soon(|| Check::Status.require(warns(life)?, format!("no node has {FIRST_KEY}, but it does not warn")))?;
-    check_import(life)?;
-
-    life.net.kill(&[repaired]);
-    intact.write()?;
-    life.net.start(&[repaired])?;
+    intact.return_to(life, repaired)?;
     life.soon(|| Check::Status.require(!warns(life)?, "it still warns of missing ciphertexts"))
+}
+
+/// All nodes lose the capsule of a leased keyring. It accepts no key until one of them gets its file back.
+fn damage_capsule(life: &mut Life) -> Result<(), Fault> {
+    let name = life.dice.name("leased");
+    life.must("ann", &format!("keyring create pay/{name} --class leased"))?;
+    life.soon(|| {
+        Check::Effect.require(
+            life.look(&format!("keyring show pay/{name}"))?.value["generations"][0]["attested"] == true,
+            "no lessee opens it",
+        )
+    })?;
+    let tenant = Tenant { name: "acme", id: life.look("tenant show")?.text("/tenant")?, admins: vec!["ann"] };
+    let capsule = |statement: &CheckedStatement| match statement.body()? {
+        Body::CreateKeyring(NewKeyring { name: named, class: CustodyClass::Leased { generation, .. }, .. })
+            if *named == name =>
+        {
+            Some(generation.capsule)
+        }
+        _ => None,
+    };
+    let hash = life.soon(|| {
+        life.net.statements(&tenant)?.iter().find_map(capsule).ok_or_else(|| Check::Effect.fault("no keyring"))
+    })?;
+    life.say(format!("all copies of the capsule of pay/{name} are damaged, until one node gets its file back"));
+    let (repaired, intact) = damage_everywhere(life, &hash)?;
+    let line = format!("key create pay/{name}/first");
+    let refused = life.soon(|| {
+        let answer = life.keymesh("ann").run(words(&line))?;
+        let is_decided = answer.succeeded() || output(&answer).contains("lacks the capsule");
+        Check::Effect.require(is_decided, output(&answer)).map(|()| !answer.succeeded())
+    })?;
+    Check::Effect.require(refused, "a keyring without its capsule accepted a key")?;
+    intact.return_to(life, repaired)?;
+    life.indexes(&life.model.root().custodians)
+        .into_iter()
+        .try_for_each(|node| life.soon(|| Cell::find(life, node, &hash)).map(drop))?;
+    let id = life.must("ann", &line)?.text("/key")?;
+    let path = format!("pay/{name}/first");
+    life.model.keys.insert(path.clone(), Key { id, bytes: 32, state: KeyState::Active, is_in_doubt: false });
+    life.newest(&path).map(drop)
+}
+
+/// Damages a ciphertext on all nodes. Returns a custodian, and its intact copy.
+fn damage_everywhere(life: &Life, hash: &BlobHash) -> Result<(usize, Cell), Fault> {
+    let all = life.indexes(&life.model.running_nodes());
+    let custodian = life.net.at(&life.dice.pick(&life.model.root().custodians));
+    life.soon(|| Cell::find(life, custodian, hash))?;
+    life.net.kill(&all);
+    let intact = Cell::find(life, custodian, hash)?;
+    all.iter().filter_map(|index| Cell::find(life, *index, hash).ok()).try_for_each(Cell::damage)?;
+    life.net.start(&all)?;
+    Ok((custodian, intact))
 }
 
 /// A removed node may have the last copy, even before the others warn.
@@ -67,19 +114,6 @@ fn check_erasable_nodes(life: &Life) -> Result<(), Fault> {
     let status = life.soon(|| life.look("status"))?;
     let is_erasable = list(&status.value["removed_nodes"]).iter().any(|node| node["may_be_erased"] == true);
     Check::Status.require(!is_erasable, format!("no member has {FIRST_KEY}, but a removed node may be erased"))
-}
-
-/// A person who imports a leased key reads that its keyring may be among the lost data.
-fn check_import(life: &mut Life) -> Result<(), Fault> {
-    let path = format!("pay/fast/{}", life.dice.name("imported"));
-    let line = format!("key import {path} --from imported.hex --encoding hex");
-    life.write("imported.hex", &"c3".repeat(32))?;
-    life.say(format!("ann$ keymesh {line}"));
-    let shown = output(&life.keymesh("ann").run(words(&line))?);
-    Check::Advice.require(shown.contains("keep the original"), format!("the import does not warn:\n{shown}"))?;
-    let id = life.soon(|| Ok(life.look(&format!("key show {path}"))?.text("/key")?))?;
-    life.model.keys.insert(path.clone(), Key { id, bytes: 32, state: KeyState::Active, is_in_doubt: false });
-    life.newest(&path).map(drop)
 }
 
 fn warns(life: &Life) -> Result<bool, Fault> {
@@ -116,6 +150,12 @@ impl Cell {
     fn damage(mut self) -> Result<(), Fault> {
         self.bytes[self.offset] ^= 1;
         self.write()
+    }
+
+    fn return_to(&self, life: &Life, node: usize) -> Result<(), Fault> {
+        life.net.kill(&[node]);
+        self.write()?;
+        Ok(life.net.start(&[node]).map(drop)?)
     }
 
     fn write(&self) -> Result<(), Fault> {

@@ -48,6 +48,29 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "client-rewrites-secret",
+        weight: |model| model.weight(model.has_clients, 1),
+        run: |life| {
+            let name = life.dice.name("rewritten");
+            life.say(format!("a client of Vault's API writes {name} twelve times, and reads its first version"));
+            (1..=12)
+                .try_for_each(|number| life.soon(|| Ok(life.vault()?.write(&name, &number.to_string())?)).map(drop))?;
+            life.soon(|| {
+                Check::Effect.require(life.vault()?.read_first(&name)? == "1", "the first version is another one")
+            })
+        },
+    },
+    Step {
+        name: "revoke-unknown-tang-machine",
+        weight: |model| model.weight(model.has_clients, 1),
+        run: |life| {
+            let [keyring, client, _] =
+                CLIENTS.into_iter().find(|[.., protocol]| *protocol == "tang").expect("a client");
+            let line = format!("client revoke {keyring} {client} --machine {}", life.dice.name("mistyped"));
+            Check::Effect.require(!life.may("ann", &line)?.succeeded(), "it revokes a machine that has bound no disk")
+        },
+    },
+    Step {
         name: "destroy-deleted",
         weight: |model| model.weight(model.has_clients, 2),
         // The next check reads the secrets that were not deleted.

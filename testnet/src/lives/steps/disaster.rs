@@ -88,7 +88,7 @@ fn add_tenants(life: &mut Life) -> Result<(), Fault> {
     let (nodes, absent) = (life.model.root().custodians.join(" "), life.net.new_person("absent")?);
     let admins = format!("--admin ann=people/ann.key --admin absent={absent} --endorsements 1");
     life.must("ann", &format!("tenant create stalled --nodes {nodes} {admins}"))?;
-    life.must("ann", &format!("tenant create solo --nodes {nodes}"))?;
+    life.must("ann", &format!("tenant create solo --disposable --nodes {nodes}"))?;
     life.soon(|| {
         merge(life)?;
         let line = format!("--json backup verify {MERGED} --holder safe.holder-key");

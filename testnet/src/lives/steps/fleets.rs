@@ -155,6 +155,8 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
     disks::ask(life, &machine, &line)?;
     life.must_endorse(&format!("approve {instance}"))?;
     if event == "borrow" {
+        let formats = agent.run(words(&line.replace("data.img", "absent.img")))?.succeeded();
+        Check::Refusal.require(!formats, "a loan has formatted a disk")?;
         let key = life.soon(|| Ok(agent.json(words(&line))?))?.text("/key")?;
         let why = life.keymesh("ann").run(["why", instance])?;
         Check::Why.require(why.succeeded(), format!("{instance} has borrowed {key}, but {}", why.failed()))?;

@@ -71,12 +71,14 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
-        name: "turn-masks-on",
-        weight: |model| model.weight(!model.has_masks && !model.has_lost_node(), 3),
+        name: "undo-compromise",
+        weight: |model| model.weight(model.keys_in(KeyState::Active).len() > 1 && !model.has_lost_node(), 2),
         run: |life| {
-            life.must_agree("tenant post-quantum --protect all")?;
-            life.model.has_masks = true;
-            Ok(())
+            let path = life.dice.pick(life.model.keys_in(KeyState::Active));
+            life.must(&life.founder(), &format!("key compromised {path}"))?;
+            // The first decision only turns the mark into a suspension.
+            life.must_endorse(&format!("lift {path}"))?;
+            life.must_agree(&format!("lift {path}")).map(drop)
         },
     },
 ];

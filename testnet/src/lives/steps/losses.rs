@@ -133,7 +133,7 @@ fn miss_backups(life: &mut Life) -> Result<(), Fault> {
     expect(life, "recipient", if cards.len() > 1 { "yes" } else { "no" })?;
     let (destination, key) = (life.dice.pick(DESTINATIONS), format!("{}-key", cards.last().expect("a recipient")));
     life.say(format!("only {destination} and {key} are left"));
-    life.soon(|| disaster::merge_from(life, &destination, &key))
+    life.soon(|| disaster::merge_from(life, &format!("{destination} --alone"), &key))
 }
 
 /// Ends all continuous backups on purpose, accepts that in a context that still names a former node, and begins them again.

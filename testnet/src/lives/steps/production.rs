@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Step, disaster, fleets, keys, machines, roots, time};
 use crate::clock;
 use crate::error::TestnetError;
-use crate::lives::fault::Fault;
+use crate::lives::fault::{Check, Fault};
 use crate::lives::life::Life;
 use crate::lives::model::{FIRST_MACHINE, Model};
 
@@ -58,6 +58,11 @@ pub const STEPS: &[Step] = &[
             Ok(fs::rename(&away, &path).map_err(TestnetError::io("move", &away))?)
         },
     },
+    Step {
+        name: "outage-of-backups",
+        weight: |model| model.weight(can_add_volume(model) && model.has_clients && !model.has_lost_node(), 4),
+        run: outage,
+    },
     Step { name: "roll-back-destinations", weight: |model| model.weight(can_add_volume(model), 5), run: roll_back },
     Step {
         name: "wrong-clock",
@@ -71,14 +76,20 @@ pub(crate) fn ensure_holders(life: &mut Life) -> Result<(), Fault> {
     if life.model.is_production && life.model.root().holders.is_none() { roots::name_holders(life) } else { Ok(()) }
 }
 
-/// Adds continuous backups, `backup require`, a leased key, a fleet with the rule, a CI with a file, and a gateway.
-fn set_up(life: &mut Life) -> Result<(), Fault> {
+pub(crate) fn start_backups(life: &mut Life) -> Result<(), Fault> {
     for path in DESTINATIONS.map(|name| life.net.dir.join(name)) {
         fs::create_dir(&path).map_err(TestnetError::io("make", &path))?;
     }
-    back_up_to(life, &["safe"])?;
+    back_up_to(life, &["safe"])
+}
+
+/// Adds a leased key, a fleet with the rule, a CI with a file, and a gateway. A disposable tenant first gets its backups.
+fn set_up(life: &mut Life) -> Result<(), Fault> {
     life.model.is_production = true;
-    life.must_agree("backup require safe.holder")?;
+    if std::mem::take(&mut life.model.is_disposable) {
+        start_backups(life)?;
+        life.must_agree("backup require safe.holder")?;
+    }
     add_volume(life, "pay/fast")?;
     for name in ["launch-fleet-machine", "propose-file", "add-gateway"] {
         (super::named(name).expect("a step").run)(life)?;
@@ -103,6 +114,27 @@ fn back_up_to(life: &mut Life, recipients: &[&str]) -> Result<(), Fault> {
         life.net.start(&index)?;
     }
     Ok(())
+}
+
+/// No node can write its backup. A client's secret is refused, and admins waive the wait for one disk.
+fn outage(life: &mut Life) -> Result<(), Fault> {
+    ensure_holders(life)?;
+    life.say("both destinations are absent for a while");
+    let moves = DESTINATIONS.map(|name| (life.net.dir.join(name), life.net.dir.join(format!("{name}.away"))));
+    for (path, away) in &moves {
+        fs::rename(path, away).and_then(|()| fs::write(path, "")).map_err(TestnetError::io("move", path))?;
+    }
+    let name = life.dice.name("secret");
+    Check::Effect
+        .require(life.vault()?.write(&name, &name).is_err(), "a gateway confirmed a secret that is in no backup")?;
+    life.must_agree("backup waive --for 1h")?;
+    add_volume(life, "pay/disks")?;
+    life.must(&life.founder(), "backup waive --end")?;
+    for (path, away) in &moves {
+        fs::remove_file(path).and_then(|()| fs::rename(away, path)).map_err(TestnetError::io("move", away))?;
+    }
+    // This disk waits until the backups have everything from the outage.
+    add_volume(life, "pay/disks")
 }
 
 /// The file server returns from a snapshot that lacks a key, while the nodes keep running. A new disk follows.

@@ -17,10 +17,10 @@ pub const STEPS: &[Step] = &[
             let old = life.model.root().clone();
             let second = [&old.custodians[1..3], &nodes::add(life, 1)?[..]].concat();
             let [first, second] = [&old.custodians, &second].map(|members| nodes::committee(members));
-            life.must_agree(&format!("root replace {} {first} {second}", old.id))?;
+            life.must_agree(&format!("root replace {} {first} {second}{}", old.id, holders_after(&old)))?;
             life.model.has_two_committees = true;
             life.await_roots("new keys still belong to the old root", |model| model.root().id != old.id)?;
-            name_holders(life)
+            life.await_roots("the root has no recovery holders", |model| model.root().holders.is_some())
         },
     },
     Step { name: "name-holders", weight: |model| model.weight(model.root().holders.is_none(), 16), run: name_holders },
@@ -82,14 +82,24 @@ pub fn replace(life: &mut Life) -> Result<(), Fault> {
     production::ensure_holders(life)?;
     let old = life.model.root().clone();
     let moves = life.dice.one_in(3, "move") && nodes::has_room(&life.model, 3);
-    let custodians = if moves { nodes::add(life, 3)? } else { old.custodians };
-    let line = format!("root replace {} {}", old.id, nodes::committee(&custodians));
+    let custodians = if moves { nodes::add(life, 3)? } else { old.custodians.clone() };
+    let line = format!("root replace {} {}{}", old.id, nodes::committee(&custodians), holders_after(&old));
     if life.model.roots.len() == 1 {
         life.must_agree(&line)?;
     } else if life.may_agree(&line)?.is_none() {
         return Ok(());
     }
     life.await_roots("new keys still belong to the old root", |model| model.root().id != old.id)
+}
+
+/// Returns the options for the holders of the root that replaces this one.
+fn holders_after(old: &Root) -> String {
+    match old.holders {
+        Some(_) => " --same-holders".to_owned(),
+        None => {
+            format!(" --holders {} --threshold 2", backups::HOLDERS.map(|holder| format!("{holder}.holder")).join(" "))
+        }
+    }
 }
 
 /// Follows the advice to end the old versions "when all volumes use the new versions".

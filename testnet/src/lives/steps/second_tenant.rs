@@ -32,7 +32,7 @@ pub fn change(life: &mut Life, line: &str) -> Result<(), Fault> {
 fn add(life: &mut Life) -> Result<(), Fault> {
     let nodes = life.model.root().custodians[..3].join(" ");
     let admins = FOUNDERS.map(|name| format!("--admin {name}=people/{name}.key")).join(" ");
-    life.must("ann", &format!("tenant create twin {admins} --endorsements 1 --nodes {nodes}"))?;
+    life.must("ann", &format!("tenant create twin {admins} --disposable --endorsements 1 --nodes {nodes}"))?;
     for person in FOUNDERS {
         life.must(person, "context set --default-tenant twin")?;
     }

@@ -75,7 +75,11 @@ pub(super) const RECOVERY: Step<FirstBoot> = Step {
         member.boot("")?;
         member.expect_service(report)?;
         let (device, _) = member.volume()?;
-        member.run(&format!("keymesh-agent volume recovery --file {device} --save recovery.txt"))?;
+        member.run(&format!(
+            "recovery='keymesh-agent volume recovery --file {device} --save'
+            if $recovery recovery.txt || $recovery /srv/data/recovery.txt; then exit 1; fi
+            $recovery /run/recovery.txt; cp /run/recovery.txt ."
+        ))?;
 
         member.run(&format!("{CLOSE}\n{IS_CLOSED}"))?;
         member.run("sleep 3; if grep ' cryptsetup: ' /proc/keys; then exit 1; fi")?;

@@ -26,7 +26,7 @@ is_intact() {
     data_key >data_key; sync
 }"#;
 
-const PREPARE: &str = "keymesh-agent volume recovery --file $disk --save recovery.txt
+const PREPARE: &str = "keymesh-agent volume recovery --file $disk --save /run/recovery.txt; cp /run/recovery.txt .
 head -c 16M /dev/urandom >$mount/large
 sha256sum $mount/large >sums
 data_key >data_key; sync";

@@ -213,9 +213,6 @@ fn another_process_cannot_repeat_an_approved_opening() {
 fn successors_get_the_masks_of_their_provider_and_a_node_that_left_misleads_no_command() {
     let mut mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     let admin = in_tenant(&mesh, "admin");
-    let protect = ["tenant", "post-quantum", "--protect", "all", "--yes"];
-    let is_protected = || Ok(admin.run(protect)?.succeeded().then_some(()).ok_or_else(String::new));
-    mesh.net.wait("the masks", TIMEOUT, is_protected).expect("the custodians create their secrets");
     assert!(!run(&admin, &["key", "create", "payments/disks/new"], 0).contains("not fully protected"));
 
     let zones = keymesh_testnet::topology::THREE_NODES.map(|place| place.zone);

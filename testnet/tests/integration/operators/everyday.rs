@@ -482,6 +482,10 @@ fn each_command_needs_one_approval(fixture: &Fixture) {
 
 fn holders_are_confirmed_before_their_fingerprints_appear(fixture: &Fixture) {
     let lea = fixture.colleague("lea").working_in(&fixture.0.net.dir);
+    let holder = fixture.0.net.text_cli_as("lea").working_in(&fixture.0.net.dir);
+    let said = text(&holder.at_terminal(200, "a\nb\nc\n", ["holder", "new", "paper"]).expect("it runs"));
+    assert!(said.contains("your copy is wrong"), "{said}");
+    assert!(!fixture.0.net.dir.join("paper.holder").exists(), "a card without a key");
     let cards = ["hal", "ida"].map(|name| fixture.run(&lea, 0, &format!("holder new {name} --out @{name}.holder-key")));
     let [hal, ida] = cards.each_ref().map(|card| card["fingerprint"].as_str().expect("a fingerprint"));
     fixture.run(&lea, 0, "root holders @hal.holder @ida.holder --threshold 2");

@@ -176,7 +176,6 @@ fn new_versions_follow_masks_and_a_replaced_root() {
     let scene = Scene::new(Account::Gcp, "");
     let (machine, late) = (scene.start(1), scene.start(2));
     let before = ok(&machine, &scene.join("data.img"))["volume"].clone();
-    scene.admin("tenant post-quantum --protect all");
     let root = scene.admin("root status")["roots"][0]["root"].clone();
     let replace = ["root", "replace", text(&root), "--to", "2 of n1 n2 n3"];
     scene.mesh.net.run_as_admin(&scene.mesh.tenant, &replace).expect("replaced");

@@ -29,6 +29,7 @@ mod replacement;
 mod right_machine;
 mod rights;
 mod rotation;
+mod sealed_nodes;
 mod service_key;
 mod services;
 mod typed;

@@ -56,6 +56,7 @@ fn commands_of_admins_do_what_users_intended() {
     lists_that_could_not_be_read_are_not_called_empty(&mesh);
     the_rights_of_a_user_are_found_in_all_tenants(&mesh);
     commands_warn_before_a_lockout(&mesh);
+    three_admins_need_two_endorsements_unless_they_chose_one(&mesh);
     suspended_admins_can_remove_the_admin_who_suspended_them(&mesh);
     all_rights_of_a_person_end_and_known_keys_are_rotated(&mesh);
     a_second_tenant_with_the_same_name_never_shadows_the_first(&mesh);
@@ -366,6 +367,23 @@ fn commands_warn_before_a_lockout(mesh: &ReadyMesh) {
     let founder = person(net, "founder");
     assert!(refused(&founder, &["admin", "remove", "founder", "--mesh"], 2, "usage").contains("keymesh admin add"));
     assert!(warns(&run(&founder, &["mesh", "show"], 0)));
+}
+
+fn three_admins_need_two_endorsements_unless_they_chose_one(mesh: &ReadyMesh) {
+    let net = &mesh.net;
+    let [fred, gina, hans] =
+        ["fred", "gina", "hans"].map(|name| format!("{name}={}", net.new_person(name).expect("a person")));
+    let three = ["--admin", &fred, "--admin", &gina, "--admin", &hans];
+    let chosen = [&three[..4], &["--endorsements", "1"]].concat();
+    for (name, options, expected) in [("three", &three[..], 2), ("grown", &three[..4], 2), ("chosen", &chosen, 1)] {
+        run(&person(net, "fred"), &[&["tenant", "create", name, "--nodes", "n1", "n2", "n3"], options].concat(), 0);
+        net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know");
+        for admin in ["fred", "gina"].into_iter().filter(|_| name != "three") {
+            run(&person(net, admin), &["admin", "add", &hans, "--tenant", name], 0);
+        }
+        let shown = json(&person(net, "fred"), &["tenant", "show", name]);
+        assert_eq!(shown["endorsements"], expected, "{shown}");
+    }
 }
 
 fn suspended_admins_can_remove_the_admin_who_suspended_them(mesh: &ReadyMesh) {

@@ -90,13 +90,15 @@ impl Stored {
         Tool::new(&Binaries::build().expect("the programs").keymesh, &self.0.folder.join("commands.log")).with(options)
     }
 
-    /// Lets ann and, if necessary, bob run an upgrade. Asserts that it reports the newest level.
+    /// Lets ann and, if necessary, bob run an upgrade, which takes two rounds below level 6. Asserts that it reports the newest level.
     fn raise(&self, upgrade: &[&str]) {
+        let upgrade = [upgrade, if upgrade[0] == "tenant" { &["--disposable"] } else { &[] }].concat();
         let is_raised = |admin| {
-            let answer = self.user(admin).json(upgrade).unwrap_or_else(|error| panic!("{admin}: {upgrade:?}: {error}"));
+            let answer =
+                self.user(admin).json(&upgrade).unwrap_or_else(|error| panic!("{admin}: {upgrade:?}: {error}"));
             answer.value["level"] == LEVEL.0
         };
-        assert!(is_raised("ann") || is_raised("bob"), "{upgrade:?}");
+        assert!(["ann", "bob", "ann", "bob"].into_iter().any(is_raised), "{upgrade:?}");
     }
 
     /// Raises the mesh and its tenants.
@@ -310,8 +312,8 @@ if command keymesh-agent --config agent.toml volume unlock --test --file adopted
 keymesh approval approve i-0abc0abc0abc0abc0 --as lea.key
 keymesh-agent --config agent.toml volume unlock --test --file adopted.img
 for tenant in $tenants; do
-    for admin in ann bob; do
-        keymesh tenant upgrade $tenant --as $admin.key --json > $tenant.level
+    for admin in ann bob ann bob; do
+        keymesh tenant upgrade $tenant --disposable --as $admin.key --json > $tenant.level
         ! grep -q '"level": *7' $tenant.level || break
     done
     grep -q '"level": *7' $tenant.level

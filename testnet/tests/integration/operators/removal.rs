@@ -90,6 +90,18 @@ fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
     // Changes have stopped already, but releases still work.
     let refusal = fixture.run_among(&running, &net.cli_as("admin"), 2, "node remove aws-1").to_string();
     assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+
+    // This node does not know of its removal. Its first request waits until it has asked its peers.
+    let (removed, log) = ([net.at("aws-2")], std::cell::OnceCell::new());
+    net.start(&removed).expect("it starts");
+    net.with_processes(&removed, |process| drop(log.set(process.log().to_owned())));
+    let answer = fixture.0.instance.get(net, &removed, &fixture.0.leased.to_string(), "leased", 1).expect("it runs");
+    assert_ne!(answer.status, Some(0));
+    let warned = net.wait("its warning", TIMEOUT, || {
+        let log = std::fs::read_to_string(log.get().expect("a process")).expect("its log");
+        Ok(if log.contains("a peer does not list this node") { Ok(()) } else { Err(log) })
+    });
+    warned.expect("it has asked");
 }
 
 #[test]

@@ -64,18 +64,16 @@ fn keys_keep_their_length_and_their_previous_versions(mesh: &ReadyMesh, admin: &
     run(admin, &["role", "grant", &format!("maker={key}"), "key-maker", "--scope", "payments"], 0);
     mesh.net.wait_equal(&mesh.net.all(), TIMEOUT).expect("all nodes know");
     rotate_long(&person(&mesh.net, "maker").with(["--tenant", "acme"]));
+    rotate_long(admin);
 
-    admin.run(["tenant", "post-quantum", "--protect", "all"]).expect("it runs");
-    eventually(mesh, admin, &["tenant", "post-quantum"]);
-    let report = json(admin, &["key", "rotate", "--due"]);
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    let report = json(admin, &["key", "rotate", "--older-than", "1s"]);
     let lengths = report["rotated"].as_array().expect("keys").iter().map(|new| {
         let [before, after] = ["previous", "version"].map(|version| released(mesh, &new["key"], &new[version]));
         assert!(before != after && before.len() == after.len(), "{new}");
         after.len()
     });
     assert_eq!(lengths.sum::<usize>(), 2 * 32 + 2 * 64);
-    // The ciphertexts have masks now.
-    rotate_long(admin);
 }
 
 fn keyrings_whose_readers_were_expelled_accept_new_keys(mesh: &ReadyMesh, admin: &Tool) {

@@ -10,6 +10,7 @@ use std::process::Command;
 
 use keymesh_access::Class;
 use keymesh_testnet::ready_mesh::ReadyMesh;
+use keymesh_testnet::testnet::TIMEOUT;
 use keymesh_testnet::tool::Tool;
 
 use super::everyday::Fixture;
@@ -20,11 +21,14 @@ pub(super) fn the_example_gets_the_same_keys_as_the_agent(mesh: &ReadyMesh, admi
     run(admin, &["agent", "config", "--out", &config], 0);
     let (identity, id) = (mesh.instance.identity.display().to_string(), mesh.net.mesh.expect("a mesh").to_string());
     for (key, class) in [(mesh.leased.to_string(), Class::Leased), (mesh.quorum.to_string(), Class::Quorum)] {
-        let mut arguments = vec![identity.clone(), pins.clone(), id.clone(), key.clone()];
+        let mut arguments = vec![identity.clone(), pins.clone(), id.clone(), key.clone(), format!("{pins}.{key}")];
         arguments.extend(mesh.net.nodes.iter().map(|node| node.addresses.door.to_string()));
         let got = example::get_key(&arguments).expect("a key");
         let expected = mesh.instance.agent_plain().run(["key", "get", &key, "--out-fd", "1"]).expect("it runs").stdout;
         assert_eq!((got.class(), got.key().expose_secret()), (class, &expected[..]));
+        run(admin, &["key", "rotate", &key], 0);
+        mesh.net.wait_equal(&mesh.net.all(), TIMEOUT).expect("all nodes know");
+        assert_eq!(example::get_key(&arguments).expect("a key").version(), got.version());
     }
 }
 
@@ -48,12 +52,23 @@ pub(super) fn a_service_keeps_its_version(fixture: &Fixture) {
     assert_eq!(key_length_in_the_manuals_service(fixture).as_deref(), Some("32"));
     fixture.admin(0, "revoke app --reason stolen");
     assert_eq!(key_length_in_the_manuals_service(fixture), None, "the service starts without its key");
+    // systemd starts no service after a failed `ExecStartPre`, unless that has the prefix `-`.
+    let load =
+        manual().lines().find_map(|line| line.strip_prefix("ExecStartPre=+/usr/bin/keymesh-agent ").map(str::to_owned));
+    let load = load
+        .expect("the unit")
+        .replace("payments/app/main", "default/keys/main")
+        .replace("--user payments", "--user 65534");
+    fixture.run(&fixture.agent("app"), 3, &load);
+}
+
+fn manual() -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/services.md")).expect("the manual")
 }
 
 /// Runs the commands of the manual's units as systemd does, which takes the output of a failed command for a credential, too.
 fn key_length_in_the_manuals_service(fixture: &Fixture) -> Option<String> {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/services.md");
-    let page = fs::read_to_string(page).expect("the manual");
+    let page = manual();
     let section = page.split("\n## ").find(|section| section.starts_with("From a file")).expect("the section");
     let mut commands =
         section.lines().filter(|line| line.starts_with("Exec")).filter_map(|line| Some(line.split_once('=')?.1));

@@ -14,7 +14,7 @@ use keymesh_agent::volume::root::{restart, room};
 use keymesh_wire::ids::KeyId;
 
 use super::saved_plan::{folder, renounce_recovery, unwritten};
-use super::{carry_out, check_boot, describe, refused, survey, swap_warning, undo_preparation, unsuitable};
+use super::{carry_out, check_boot, describe, refused, survey, undo_preparation, unsuitable};
 use crate::commands::boot::loader;
 use crate::commands::failure::Failure;
 use crate::commands::fleet;
@@ -129,7 +129,7 @@ pub(in crate::commands) fn prepare(
     let (key, got) = generate(&mut settings)?;
     print_stderr(&describe(&root, tool));
     carry_out(&mut settings, (tool, &root), (key, &got), |_| renounce_recovery())?;
-    let warnings = warnings.into_iter().chain(swap_warning(&root)).chain(settings.warnings);
+    let warnings = warnings.into_iter().chain(settings.warnings);
     warnings.for_each(|warning| print_stderr(&format!("warning: {warning}")));
     Ok(())
 }

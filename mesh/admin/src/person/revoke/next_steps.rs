@@ -79,7 +79,9 @@ pub fn in_tenant(
              holders, they open the root. Replace it, and name other holders for the new one",
             list_words(&roots)
         );
-        let commands = roots.iter().map(|root| format!("keymesh root replace {root} --to \"T of NODE ...\" {option}"));
+        let commands = roots
+            .iter()
+            .map(|root| format!("keymesh root replace {root} --to \"T of NODE ...\" --same-holders {option}"));
         steps.push(step(what, commands.chain([format!("keymesh root holders CARD ... --threshold T {option}")])));
     }
     steps

@@ -45,6 +45,8 @@ pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
         (Body::NameVoters(_), Some(_), _) => is_latest(),
         (Body::Resume(_), Some(mesh), _) => mesh.halt.is_none(),
         (Body::SetEndorsements(number), _, Some(tenant)) => tenant.endorsements == *number,
+        (Body::RequireBackup(None), _, Some(tenant)) => tenant.is_disposable,
+        (Body::WaiveBackup(until), _, Some(tenant)) => tenant.backup_waiver == *until,
         (Body::RequireBackup(required), _, Some(tenant)) => tenant.required_backup == *required,
         (Body::SetInheritance(rule), _, Some(tenant)) => tenant.inheritance.get(&rule.fleet).copied() == rule.after,
         (Body::LendKey(_), _, Some(_)) => is_latest(),

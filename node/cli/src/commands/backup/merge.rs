@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use keymesh_admin::backup::merge::{self, Source};
+use keymesh_admin::backup::merge::{self, Purpose, Source};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 
@@ -41,5 +41,6 @@ pub fn run(env: &Env, command: Merge) -> Result<Output, AdminError> {
     let mut sources: Vec<Source> = sources.iter().map(open).collect::<Result<_, _>>()?;
     sources.extend((!offline && env.mesh().is_ok() && env.key_file().is_ok()).then_some(Source::RunningNodes));
     let merge = merge::Merge { sources, secrets: reading.secrets()?, to, choices: reading.choices(), audit };
-    Ok(Output::summary(&merge::write_for_restore(env, &merge, &out)?))
+    let purpose = if alone { Purpose::TestAlone } else { Purpose::Restore };
+    Ok(Output::summary(&merge::write_checked(env, &merge, &out, purpose)?))
 }

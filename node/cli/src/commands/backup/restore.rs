@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::backup::contents::{self, Item};
+use keymesh_admin::backup::destinations::ensure_read;
 use keymesh_admin::backup::file::BackupReader;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::{BackupReport, RestoredNode};
@@ -30,12 +31,15 @@ pub(crate) struct Restore {
     /// Open it with the holder's key in this file, or - for standard input [default: ask for the written key]
     #[arg(long, value_name = "FILE")]
     holder: Option<PathBuf>,
+    /// Declare that this destination of continuous backups is lost, or `all` that the file lacks; repeatable
+    #[arg(long, value_name = "DESTINATION")]
+    lost: Vec<String>,
     #[command(flatten)]
     node: InitArgs,
 }
 
 pub fn run(env: &Env, restore: &Restore) -> Result<Output, AdminError> {
-    let Restore { file, holder, node: init } = restore;
+    let Restore { file, holder, lost, node: init } = restore;
     if init.genesis.is_some() {
         return Err(AdminError::usage("the backup contains the mesh's genesis").hint("leave out --genesis"));
     }
@@ -47,15 +51,23 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, AdminError> {
         return Err(AdminError::usage("all new nodes need the same backup file")
             .hint("create it from your buckets and directories with `keymesh backup merge`"));
     }
-    let protection = init.protection(env)?;
     let secret = holder::read_secret(holder.as_deref())?;
+    let unread = contents::begin(&mut BackupReader::open(file, &secret)?)?.unread;
+    ensure_read(unread.as_deref(), false, lost)?;
     let mut backup = BackupReader::open(file, &secret)?;
     // The same path as in the node's configuration.
     let data = init.dir.join("data");
     fs::create_dir_all(&init.dir).map_err(|source| AdminError::file(&init.dir, "create", source))?;
     // Without a key and a configuration, nobody can start a node with a part of the data.
-    let restored = fill(&data, file, &mut backup, env.now(), |_| ()).and_then(|(backup, genesis)| {
-        Ok(RestoredNode { backup, node: directory::set_up(init, &genesis, || Ok(protection))? })
+    let mut is_backup_required = false;
+    let examine = |item: &Item<'_>| {
+        if let Item::Document(document) = item {
+            is_backup_required |= document.tenant().is_some_and(|tenant| tenant.required_backup.is_some());
+        }
+    };
+    let restored = fill(&data, file, &mut backup, env.now(), examine).and_then(|(backup, genesis)| {
+        ensure_read(unread.as_deref(), is_backup_required, lost)?;
+        Ok(RestoredNode { backup, node: directory::set_up(init, &genesis, || init.protection(env))? })
     });
     let restored = restored.inspect_err(|_| drop(fs::remove_dir_all(&data)))?;
     init.backups.probe(env, &init.dir)?;

@@ -28,11 +28,19 @@ pub(crate) struct Reading {
     /// Ignore the tenant with this id; repeatable
     #[arg(long, value_name = "ID")]
     without: Vec<TenantId>,
+    /// Declare that this destination of continuous backups is lost, or `all` that are not read; repeatable
+    #[arg(long, value_name = "DESTINATION")]
+    lost: Vec<String>,
 }
 
 impl Reading {
     pub(crate) fn choices(&self) -> Choices {
-        Choices { follow: self.follow.clone(), without: self.without.clone(), ..Choices::default() }
+        Choices {
+            follow: self.follow.clone(),
+            without: self.without.clone(),
+            lost: self.lost.clone(),
+            ..Choices::default()
+        }
     }
 
     pub(crate) fn secrets(&self) -> Result<Vec<HolderSecret>, AdminError> {

@@ -81,9 +81,12 @@ pub(crate) struct Join {
     start: bool,
     #[command(flatten)]
     backups: BackupArgs,
-    /// Encrypt the node's key from the beginning, as `keymesh node protect --with` does later; needs --service
+    /// Encrypt the node's key with this; needs --service [default with it: tpm]
     #[arg(long, value_name = "METHOD", requires = "service", help_heading = PROTECTION)]
     protect_with: Option<Method>,
+    /// Leave the service's key unencrypted, so that a copy of the disk can act as this node
+    #[arg(long, conflicts_with = "protect_with", help_heading = PROTECTION)]
+    plain_key: bool,
     #[command(flatten, next_help_heading = PROTECTION)]
     secret: SecretArgs,
 }
@@ -139,6 +142,7 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
         start,
         backups,
         protect_with,
+        plain_key,
         secret,
     } = join;
     let is_invitation = invitation::resembles(&mesh);
@@ -173,6 +177,7 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
             also_advertise,
             backups,
             protect_with,
+            plain_key,
             secret,
             ..InitArgs::plain(dir, name, zone, listen)
         };

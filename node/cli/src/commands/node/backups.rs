@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -86,6 +87,20 @@ impl BackupArgs {
                 .map_err(|expected| AdminError::usage(format!("--backup: expected {expected}")))?;
         }
         Ok(Copies(copies))
+    }
+
+    /// Refuses a directory that would be lost together with the node in `dir`.
+    pub(crate) fn ensure_elsewhere(&self, dir: &Path) -> Result<(), AdminError> {
+        let file_system = |path: &Path| path.metadata().ok().map(|found| found.dev());
+        let own = dir.ancestors().find_map(file_system);
+        let mut places =
+            self.backup_destinations.iter().map(Location::place).filter(|place| !Location::is_bucket(place));
+        places.find(|place| file_system(Path::new(place)) == own).map_or(Ok(()), |place| {
+            Err(AdminError::usage(format!(
+                "--backup: {place} is on the node's own file system, and would be lost with it"
+            ))
+            .hint("mount a directory of another machine there, or name a bucket"))
+        })
     }
 
     /// Tries the destinations of the node that was set up in `dir`, and warns about their problems.

@@ -123,6 +123,9 @@ pub fn set_up(
 ) -> Result<NewNode, AdminError> {
     let (dir, mut config) = (&init.dir, configuration(init, MeshId::from(genesis.id()))?);
     let copies = init.backups.configure(&mut config.backup, dir)?;
+    if init.is_service() {
+        init.backups.ensure_elsewhere(dir)?;
+    }
     ensure_free(dir, genesis)?;
     let protection = protection()?;
     fs::create_dir_all(dir).map_err(|source| AdminError::file(dir, "create", source))?;

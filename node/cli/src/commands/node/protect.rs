@@ -1,6 +1,6 @@
 //! `keymesh node protect`: encrypts the key file of a node, or shows how it is encrypted.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,7 @@ use keymesh_server::keyfile;
 use keymesh_server::node_key::{self, NewProtection, NodeKeyError, Protection, SecretSource, TokenKey};
 use keymesh_wire::secret::SecretBytes;
 
+use super::key_access::{self, AsOwner};
 use crate::commands::node::report::KeyProtection;
 use crate::input::confirm::is_asked;
 use crate::input::new_passphrase::{self, ensure_long};
@@ -27,6 +28,7 @@ use crate::output::Output;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  keymesh node protect --config /var/lib/keymesh/node/node.toml --with tpm
   keymesh node protect --config n1/node.toml --show
   keymesh node protect --config n1/node.toml --with passphrase       # asks for a new passphrase
   keymesh node protect --config n1/node.toml --with passphrase --passphrase-file n1.passphrase
@@ -37,7 +39,7 @@ Examples:
   keymesh node protect --config n1/node.toml --remove
 
 A passphrase needs at least 12 characters; `openssl rand -base64 24` creates a good one.
-Run it as the user who owns the key file. Other users must not be able to read the file with the passphrase or PIN. The node
+Run it as root, or as the user who owns the key file. Only that user may be able to read the file with the passphrase or PIN. The node
 can continue to run, and uses the new protection from its next start.")]
 pub(crate) struct Protect {
     /// Read this node configuration
@@ -62,6 +64,8 @@ pub(crate) struct Protect {
 /// The ways to protect a key file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Method {
+    /// This machine's TPM; needs root
+    Tpm,
     /// A passphrase
     Passphrase,
     /// A systemd credential, which the TPM can encrypt
@@ -85,7 +89,7 @@ pub(crate) struct SecretArgs {
     #[arg(long, value_name = "N", visible_alias = "pin-fd")]
     passphrase_fd: Option<RawFd>,
     /// Write a recovery passphrase to this new file. It opens the key if the TPM or token is lost, so move it to another place.
-    /// At a terminal, the command shows one if it protects the key with a TPM or token
+    /// Without it, the command shows one for a TPM, and at a terminal also for a credential or token
     #[arg(long, value_name = "FILE")]
     recovery_file: Option<PathBuf>,
     /// Use this PKCS#11 module
@@ -118,7 +122,7 @@ impl PassphraseArgs {
     pub(crate) fn own_node<'e>(&self, env: &'e Env, config: &Path) -> Result<Source<'e>, AdminError> {
         let secret = self.read()?;
         let config = Config::load(config).map_err(failed)?;
-        let identity = node_key::open(&config.key_file, secret.as_ref()).map_err(failed)?.identity;
+        let identity = key_access::open(&config.key_file, secret)?.identity;
         let door = Door { address: config.local_door(), node: Some(identity.principal()), name: config.name };
         Ok(Source::own_node(env, config.mesh, door, identity))
     }
@@ -140,9 +144,26 @@ impl SecretArgs {
         self.recovery_file.as_deref()
     }
 
+    /// Returns true if the flags name no other secret.
+    pub(crate) fn suits_tpm(&self) -> bool {
+        *self == Self { recovery_file: self.recovery_file.clone(), ..Self::default() }
+    }
+
     /// Returns the protection that these flags describe for the key of `node`, with its passphrase or PIN. Asks for a new
     /// passphrase if none is given.
     pub fn read(&self, env: &Env, method: Method, node: &str) -> Result<NewProtection, AdminError> {
+        if method == Method::Tpm {
+            return match self.suits_tpm() {
+                true => self.with_recovery(
+                    env,
+                    method,
+                    NewProtection::by_tpm().map_err(|error| failed(error).hint(OTHER_METHODS))?,
+                ),
+                false => {
+                    Err(AdminError::usage("a TPM needs no passphrase, credential or token; leave these options out"))
+                }
+            };
+        }
         if method == Method::Credential && self.credential.is_none() {
             return Err(AdminError::usage("--with credential needs the credential's name (--credential NAME)"));
         }
@@ -168,7 +189,7 @@ impl SecretArgs {
             None => from.read().map_err(failed)?,
         };
         let protection = match method {
-            Method::Passphrase | Method::Credential => {
+            Method::Passphrase | Method::Credential | Method::Tpm => {
                 ensure_long(&secret)?;
                 Protection::passphrase(from)
             }
@@ -186,47 +207,56 @@ impl SecretArgs {
 
     /// Adds a recovery passphrase if the user wants one, or needs one because the machine can lose its protection.
     fn with_recovery(&self, env: &Env, method: Method, new: NewProtection) -> Result<NewProtection, AdminError> {
-        let is_needed = method != Method::Passphrase && is_asked(env);
+        let is_needed = method == Method::Tpm || method != Method::Passphrase && is_asked(env);
         if self.recovery_file.is_none() && !is_needed {
             return Ok(new);
         }
         let passphrase = recovery::Passphrase::random(&mut randomness());
         match &self.recovery_file {
             Some(file) => keyfile::create_with(file, &[passphrase.expose_secret(), b"\n"].concat())?,
-            None => show(&passphrase)?,
+            None => show(&passphrase, is_asked(env))?,
         }
         Ok(NewProtection { recovery: Some(passphrase), ..new })
     }
 }
 
-/// Shows a recovery passphrase. Writes it directly, because other output is copied in memory.
-fn show(passphrase: &recovery::Passphrase) -> Result<(), AdminError> {
+const OTHER_METHODS: &str = "for an HSM or a passphrase in a file, see `keymesh node protect --help`";
+
+/// Shows a recovery passphrase. Writes it directly, because other output is copied in memory. A script may parse the standard output.
+fn show(passphrase: &recovery::Passphrase, is_asked: bool) -> Result<(), AdminError> {
     let text =
         b"Recovery passphrase, which opens the key if the TPM or token is lost. Keep it outside of this machine:\n\n  ";
-    let mut stdout = io::stdout().lock();
-    let shown = [&text[..], passphrase.expose_secret(), b"\n\n"].iter().try_for_each(|part| stdout.write_all(part));
+    let mut out: Box<dyn io::Write> = if is_asked { Box::new(io::stdout()) } else { Box::new(io::stderr()) };
+    let shown = [&text[..], passphrase.expose_secret(), b"\n\n"].iter().try_for_each(|part| out.write_all(part));
     shown
-        .and_then(|()| stdout.flush())
-        .map_err(|source| AdminError::file("standard output", "show the recovery passphrase on", source))
+        .and_then(|()| out.flush())
+        .map_err(|source| AdminError::file("the output", "show the recovery passphrase on", source))
 }
 
 /// Changes, removes or shows the protection.
 pub fn run(env: &Env, protect: &Protect) -> Result<Output, AdminError> {
     let config = Config::load(&protect.config).map_err(failed)?;
     let path = &config.key_file;
-    let present = node_key::inspect(path).map_err(failed)?.1;
+    let present = key_access::protection(path)?;
     let current = match (read_given(protect.current_passphrase_fd)?, present.as_ref().and_then(Protection::source)) {
+        _ if protect.show => None,
         // Ask for it before the new one.
-        (None, Some(typed @ SecretSource::Descriptor)) if !protect.show && is_asked(env) => {
-            Some(typed.read().map_err(failed)?)
-        }
+        (None, Some(typed @ SecretSource::Descriptor)) if is_asked(env) => Some(typed.read().map_err(failed)?),
+        (None, _) => key_access::unsealed(path)?,
         (given, _) => given,
     };
+    let mut owner = AsOwner::of(path);
     if !protect.show {
         // Report a wrong passphrase before asking for a new one.
         node_key::open(path, current.as_ref()).map_err(failed)?;
     }
     let new = match protect.with {
+        Some(Method::Tpm) => {
+            drop(owner);
+            let new = protect.secret.read(env, Method::Tpm, &config.name)?;
+            owner = AsOwner::of(path);
+            Some(new)
+        }
         Some(method) => Some(protect.secret.read(env, method, &config.name)?),
         None if protect.remove && present.is_some() => {
             Some(NewProtection::new(Protection::Unprotected, SecretBytes::from_vec(Vec::new())))
@@ -238,6 +268,7 @@ pub fn run(env: &Env, protect: &Protect) -> Result<Output, AdminError> {
     }
     let (node, protection) = node_key::inspect(path).map_err(failed)?;
     let has_recovery = node_key::has_recovery(path).map_err(failed)?;
+    drop(owner);
     let report = KeyProtection::new(node, path, protection, has_recovery, new.is_some());
     let (mut output, notes) = (Output::of(&report, Detail::Summary), report.notes());
     if !notes.is_empty() {

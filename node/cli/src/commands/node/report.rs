@@ -29,7 +29,7 @@ pub(crate) struct KeyProtection {
     pub node: NodeId,
     /// The key file.
     pub key: String,
-    /// `none`, `passphrase`, `credential` or `pkcs11`.
+    /// `none`, `tpm`, `passphrase`, `credential` or `pkcs11`.
     pub protection: &'static str,
     /// The place from which the node reads the passphrase or PIN.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,6 +49,7 @@ impl KeyProtection {
         let (protection, token) = match protection {
             None | Some(Protection::Unprotected) => ("none", None),
             Some(Protection::Passphrase { from: SecretSource::Credential(_), .. }) => ("credential", None),
+            Some(Protection::Passphrase { from: SecretSource::Tpm(_), .. }) => ("tpm", None),
             Some(Protection::Passphrase { .. }) => ("passphrase", None),
             Some(Protection::Pkcs11 { key, .. }) => ("pkcs11", Some(key)),
         };

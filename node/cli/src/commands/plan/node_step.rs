@@ -11,49 +11,27 @@ pub fn start(plan: &Plan, node: &PlannedNode, backups: Option<&Buckets>) -> Step
     let PlannedNode { name, zone, .. } = node;
     let host = format!("{name}.{}", plan.answers.domain);
     let join = format!("keymesh node join mesh.genesis --name {name} --zone {zone} --advertise {host} --service");
-    let (before, protection, after) = match plan.answers.hardware {
-        Hardware::None => (Vec::new(), String::new(), Vec::new()),
-        Hardware::Tpm => (
-            vec![
-                format!("umask 077; head -c 32 /dev/urandom | base64 > /run/{name}.unlock"),
-                format!(
-                    "systemd-creds encrypt --with-key=tpm2 --tpm2-pcrs=7 --name={name}.unlock /run/{name}.unlock \
-                     /etc/keymesh-{name}.cred"
-                ),
-            ],
-            format!(" --protect-with credential --credential {name}.unlock --passphrase-fd 0 < /run/{name}.unlock"),
-            vec![
-                "mkdir -p /etc/systemd/system/keymesh.service.d".to_owned(),
-                format!(
-                    "printf '[Service]\\nLoadCredentialEncrypted={name}.unlock:/etc/keymesh-{name}.cred\\n' > \
-                     /etc/systemd/system/keymesh.service.d/unlock.conf"
-                ),
-                "systemctl daemon-reload".to_owned(),
-            ],
+    let (protection, hint) = match plan.answers.hardware {
+        Hardware::None => (" --plain-key".to_owned(), String::new()),
+        // Logs of cloud-init are on the disk, so they must not get the passphrase.
+        Hardware::Tpm if backups.is_none() => (
+            format!(" --recovery-file /run/{name}.recovery"),
+            format!(" Then move /run/{name}.recovery to a safe place outside of this machine."),
         ),
+        Hardware::Tpm => {
+            (String::new(), " Keep the recovery passphrase that it prints outside of this machine.".to_owned())
+        }
         Hardware::Hsm => (
-            Vec::new(),
             format!(
                 " --protect-with pkcs11 --module /usr/lib/softhsm/libsofthsm2.so --token hsm --pin-file \
                  /run/secrets/{name}.pin"
             ),
-            Vec::new(),
+            " Insert the module, the token and the PIN file of your HSM.".to_owned(),
         ),
     };
-    let hint = match plan.answers.hardware {
-        Hardware::None => {
-            " If it asks for a passphrase, press Enter, so that the node can start unattended.".to_owned()
-        }
-        Hardware::Tpm => format!(" Then move /run/{name}.unlock to a safe place outside of this machine."),
-        Hardware::Hsm => " Insert the module, the token and the PIN file of your HSM.".to_owned(),
-    };
-    let options = backups.map(Buckets::options).unwrap_or_default();
-    let commands = match after.is_empty() && backups.is_some() {
-        true => vec![format!("{join} --start{options}{protection}")],
-        false => {
-            [before, vec![format!("{join}{options}{protection}")], after, vec!["systemctl start keymesh".to_owned()]]
-                .concat()
-        }
+    let commands = match backups {
+        Some(backups) => vec![format!("{join} --start{}{protection}", backups.options())],
+        None => vec![format!("{join}{protection}"), "systemctl start keymesh".to_owned()],
     };
     let files = backups.map(|backups| format!(", {}", backups.files().join(", "))).unwrap_or_default();
     let purpose = format!(

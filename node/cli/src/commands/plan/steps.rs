@@ -165,10 +165,9 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
     let hosted = &plan.answers.service_provider;
     let lessees = option("--lessee-only", &|node| !hosted.is_empty() && !hosted.contains(&node.zone));
     let create = |signer: &str, others: &str| {
-        let approvals = admins.approvals;
-        format!(
-            "keymesh tenant create {name} --admin {signer}{others} --endorsements {approvals} --nodes{nodes}{own}{lessees}"
-        )
+        let is_default = admins.approvals == 2 && admins.names.len() >= 3;
+        let approvals = if is_default { String::new() } else { format!(" --endorsements {}", admins.approvals) };
+        format!("keymesh tenant create {name} --admin {signer}{others}{approvals} --nodes{nodes}{own}{lessees}")
     };
     let Some(operators) = operators else {
         let others: String = admins.names[1..].iter().map(|name| format!(" --admin {name}")).collect();

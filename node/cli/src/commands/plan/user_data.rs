@@ -91,17 +91,13 @@ runcmd:
             ]);
         }
         lines.extend(["keymesh --version", "private=$(hostname -I | cut -d ' ' -f 1)"].map(str::to_owned));
-        let mut is_set_up = false;
         for command in node_step::start(plan, node, None).commands {
             lines.push(match command.strip_prefix("keymesh node join ") {
                 Some(options) => {
-                    is_set_up = true;
                     let also = "${private:+--also-advertise=$private}";
                     format!("init() {{ keymesh node join {also} {options}; }}\n[ -e {DIR}/node.toml ] || retry init")
                 }
-                None if is_set_up => command,
-                // A new credential would not open an existing key.
-                None => format!("[ -e {DIR}/node.key ] || {{ {command}; }}"),
+                None => command,
             });
         }
         lines.join("\n")
@@ -143,7 +139,6 @@ mod tests {
         hostname() { echo 10.0.0.5 fd00::5; }
         sleep() { touch late; }
         systemctl() { echo "systemctl $*"; }
-        systemd-creds() { echo credential; }
         keymesh() { [ $1 != node ] || { [ -e late ] && echo "keymesh $*" && touch node.key node.toml; }; }
         mkdir -p run
     "#;
@@ -168,11 +163,11 @@ mod tests {
         let (is_done, calls) = run(url);
         assert!(is_done && calls.ends_with("systemctl start keymesh\n"), "{calls}");
         let init = calls.lines().find(|call| call.contains("--also-advertise=10.0.0.5 ")).expect("a node");
-        assert!(crate::Cli::try_parse_from(init.split(' ')).is_ok(), "{init}");
+        assert!(crate::Cli::try_parse_from(init.split(' ')).is_ok() && init.contains("--recovery-file"), "{init}");
 
         fs::remove_dir_all(folder.path().join("run")).expect("a reboot");
         let (is_done, calls) = run(url);
-        assert!(is_done && !calls.contains("credential"), "{calls}");
+        assert!(is_done && !calls.contains("node join"), "{calls}");
     }
 
     #[test]

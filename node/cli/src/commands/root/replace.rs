@@ -1,8 +1,10 @@
 //! `keymesh root replace`: moves the keys of a root that may be compromised to another root, and retires the old one.
 
+use std::path::PathBuf;
+
 use clap::{ArgGroup, Args};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::root::replace::{self, Successor};
+use keymesh_admin::root::replace::{self, Holders, Successor, Terms};
 use keymesh_admin::session::committee::CommitteeText;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::time::parse_span;
@@ -23,8 +25,23 @@ pub(crate) struct Replace {
     #[arg(long, value_name = "T of NODE ...")]
     to: Vec<CommitteeText>,
     /// Preview: the new root also needs the key in an HSM whose public key is in this file; repeatable
-    #[arg(long, value_name = "NAME=PUBLIC.pem", conflicts_with_all = ["with", "status", "retire"], value_parser = hardware::term_file)]
+    #[arg(long, value_name = "NAME=PUBLIC.pem", group = "terms", conflicts_with_all = ["with", "status", "retire"], value_parser = hardware::term_file)]
     hardware: Vec<TermFile>,
+    /// Give the new root the hardware terms of the old one
+    #[arg(long, group = "terms", requires = "to")]
+    same_hardware: bool,
+    /// Let the new root open without the hardware terms of the old one
+    #[arg(long, group = "terms", requires = "to")]
+    without_hardware: bool,
+    /// Name the recovery holders of the new root by their cards
+    #[arg(long, num_args = 1.., value_name = "CARD", requires = "threshold", conflicts_with_all = ["status", "retire"])]
+    holders: Vec<PathBuf>,
+    /// Let this many of them recover the root together
+    #[arg(long, value_name = "T", requires = "holders")]
+    threshold: Option<u8>,
+    /// Give the new root the recovery holders of the old one, unless their keys may be stolen
+    #[arg(long, conflicts_with_all = ["holders", "status", "retire"])]
+    same_holders: bool,
     /// Use this live root instead of a new one
     #[arg(long, value_name = "ROOT")]
     with: Option<String>,
@@ -45,7 +62,22 @@ pub(crate) struct Replace {
 }
 
 pub fn run(env: &mut Env, command: Replace) -> Result<Output, AdminError> {
-    let Replace { old, to, hardware, with, status, retire, end_old_versions, wait, consent } = command;
+    let Replace {
+        old,
+        to,
+        hardware,
+        same_hardware,
+        without_hardware,
+        holders,
+        threshold,
+        same_holders,
+        with,
+        status,
+        retire,
+        end_old_versions,
+        wait,
+        consent,
+    } = command;
     if status {
         return Ok(Output::summary(&replace::status(env)?));
     }
@@ -54,8 +86,17 @@ pub fn run(env: &mut Env, command: Replace) -> Result<Output, AdminError> {
     }
     let successor = match with {
         Some(root) => Successor::Existing(root),
-        None => Successor::New { committees: to, hardware: hardware::read_terms(&hardware)? },
+        None if same_hardware => Successor::New { committees: to, hardware: Terms::Same },
+        None if hardware.is_empty() && !without_hardware => {
+            Successor::New { committees: to, hardware: Terms::Undecided }
+        }
+        None => Successor::New { committees: to, hardware: Terms::These(hardware::read_terms(&hardware)?) },
     };
-    let procedure = replace::replace(env, old.as_deref(), &successor, wait)?;
+    let holders = match threshold {
+        Some(threshold) => Holders::Cards { cards: holders, threshold },
+        None if same_holders => Holders::Same,
+        None => Holders::Undecided,
+    };
+    let procedure = replace::replace(env, old.as_deref(), (&successor, &holders), wait)?;
     consent.follow(env, procedure)
 }

@@ -20,6 +20,7 @@ use keymesh_wire::api::{
     OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, Renewed, SessionOpen, SessionOpened, Submit,
     Submitted,
 };
+use keymesh_wire::backup::confirmation::BackupConfirmed;
 use keymesh_wire::disks::DiskAnswer;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::fleet::{AddOwnVersion, OwnVersionAdded, SealingKeys};
@@ -146,7 +147,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
     }
     let receipt = shared.node.sent_receipt(&asked.receipt, (asked.tenant, caller.principal, asked.key));
     let receipt = receipt.map_err(|what| WireError::new(Code::Malformed, what))?;
-    let is_for_new_slot = asked.receipt.is_for_new_slot();
+    let new = asked.receipt.new_use();
     let process = asked.receipt.process.unwrap_or_default();
     let link = receipt.as_ref().filter(|shown| shown.receipt.is_from(&process)).map(|shown| shown.receipt.hash());
     let request = ReleaseRequest {
@@ -159,8 +160,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
         remembered: RequestHistory { quote: caller.quote, link, ..RequestHistory::default() },
         client: None,
     };
-    let released =
-        shared.node.release_for_slot(&request, receipt.as_ref(), is_for_new_slot, &connection.allowance).await?;
+    let released = shared.node.release_for(&request, receipt.as_ref(), new, &connection.allowance).await?;
     Ok(Json(Released {
         key: asked.key,
         version: released.version,
@@ -206,6 +206,16 @@ pub(super) async fn find_header_copies(
     let asked = body::json(body, shared.body_bytes).await?;
     let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.find_header_copies(&caller, asked, &connection.allowance).await?))
+}
+
+pub(super) async fn confirm_backup(
+    State(shared): Node,
+    Extension(connection): Conn,
+    body: Body,
+) -> Answer<BackupConfirmed> {
+    let asked = body::json(body, shared.body_bytes).await?;
+    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    Ok(Json(shared.node.confirm_backup(&caller.tenant, asked).await?))
 }
 
 pub(super) async fn quorum_release(

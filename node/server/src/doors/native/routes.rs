@@ -36,6 +36,7 @@ fn routes() -> Vec<Route> {
         ("post", "/v1/header-copies/find", post(handlers::find_header_copies)),
         ("post", "/v1/quorum-release", post(handlers::quorum_release)),
         ("post", "/v1/gateway", post(handlers::gateway)),
+        ("post", keymesh_wire::backup::confirmation::PATH, post(handlers::confirm_backup)),
         ("post", "/v1/accusations", post(handlers::accusations)),
         ("post", "/v1/statements", post(handlers::statements)),
         ("get", "/v1/documents/{document}", get(handlers::document)),

@@ -73,8 +73,12 @@ fn a_new_tenant_adds_a_machine_after_a_fleet_and_is_warned_before_a_node_leaves(
         assert!(answer.succeeded(), "{line}: {}", answer.stderr);
         answer.stderr
     };
-    for line in ["tenant create acme", "root create --custodians n1 n2 n3 --threshold 2", "root status --wait=2m", &add]
-    {
+    for line in [
+        "tenant create acme --disposable",
+        "root create --custodians n1 n2 n3 --threshold 2",
+        "root status --wait=2m",
+        &add,
+    ] {
         run(line);
     }
     run("machine add db-1");

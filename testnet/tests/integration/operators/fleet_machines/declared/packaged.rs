@@ -78,8 +78,13 @@ fn only_the_first_file_system_gets_the_files_of_the_image() {
         machine.run(&format!("mount /dev/mapper/srv_data-new /mnt; trap 'umount /mnt' EXIT; (cd /mnt; {script})"))
     };
     machine.run(OPENS_FILE);
-    assert!(declare(&machine, &disk, "").contains("the mount hides its files"));
-    assert!(declare(&machine, &disk, "--copy-files").contains("unencrypted"));
+    let (metadata, device) = (&machine.cloud.options()[1], disk.path().display());
+    machine.refuses(
+        &format!("keymesh-agent {metadata} join web.join --disk {device} --mount /srv/data"),
+        "add --copy-files",
+    );
+    assert!(declare(&machine, &disk, "").contains("the mount hides its files"), "a boot is never refused");
+    declare(&machine, &disk, "--copy-files");
 
     machine
         .prepare_until("exec 7>>/srv/data/base/.rows; grep -qs 'stop that program' /run/keymesh/disks/srv_data/state");
@@ -106,6 +111,21 @@ fn only_the_first_file_system_gets_the_files_of_the_image() {
         assert_eq!(machine.run("keymesh-agent status").contains("starts empty"), options.is_empty());
     }
     assert_eq!(machine.run("cat /srv/data/base/.rows"), "first\n");
+}
+
+#[test]
+fn the_originals_are_deleted_once_their_copy_is_mounted() {
+    let scene = Scene::new(Account::Gcp, "");
+    let machine = Machine::start(&scene, 1);
+    let disk = empty_disk(&machine, "disk");
+    machine.run(OPENS_FILE);
+    declare(&machine, &disk, "--copy-files");
+    machine.prepare_until(IS_OFFERED);
+    machine
+        .run("test -f /srv/data/base/.rows; mount -t tmpfs /dev/mapper/srv_data /srv/data; echo copy >/srv/data/rows");
+    machine
+        .run("rm -rf /run/keymesh; keymesh-agent disk prepare srv_data; test ! -e /etc/keymesh/disks/srv_data.copied");
+    assert_eq!(machine.run("cat /srv/data/rows; umount /srv/data; ls -A /srv/data"), "copy\n");
 }
 
 #[test]

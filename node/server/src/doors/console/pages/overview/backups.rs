@@ -2,7 +2,7 @@
 
 use keymesh_advisor::conditions::BackupProgress;
 use keymesh_advisor::conditions::list::MISSING_CIPHERTEXTS;
-use keymesh_advisor::words::required_backup;
+use keymesh_advisor::words::awaited_backup;
 use maud::{Markup, html};
 
 use super::Overview;
@@ -31,9 +31,9 @@ pub(super) fn continuous(overview: &Overview<'_>, backups: &[BackupProgress]) ->
             p.meta { (message("`keymesh status` also checks the other nodes.")) }
         }
         @if overview.is_whole {
-            dt { "New disks wait for" }
+            dt { "New keys wait for" }
             dd #required-backup {
-                (name(&overview.state.required_backup.as_ref().map_or_else(|| "no backup".to_owned(), required_backup)))
+                (name(&awaited_backup(overview.state, overview.now)))
             }
         }
     }

@@ -1,0 +1,131 @@
+//! Asks the custodians whether a version is in the backup that the tenant requires, before a client depends on it (I11).
+//!
+//! Guarantee: a question uses none of the turns of other calls, and all questions together only a part of the threads.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use keymesh_client::client::Session;
+use keymesh_client::custodian_answers::RootQuorums;
+use keymesh_client::error::ClientError;
+use keymesh_wire::backup::confirmation::{BackupConfirmed, ConfirmBackup, PATH};
+use keymesh_wire::error::Code;
+use keymesh_wire::ids::{KeyId, KeyringId, NodeId, VersionId};
+use tokio::sync::Semaphore;
+
+use super::connections::Connections;
+use super::custodians::Keyring;
+use super::objects::TIMEOUT;
+use super::requests::WantedVersion;
+use super::submissions::unknown;
+use crate::service::ServiceError;
+
+/// Maximum number of questions at a time.
+const MAX_QUESTIONS: usize = 8;
+/// Time for which an answer about a keyring's backups counts for further writes.
+const READINESS_AGE: Duration = Duration::from_secs(1);
+/// Time for which a stored write waits for the backup.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(6);
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(20);
+/// Maximum number of confirmed versions in memory. A forgotten one is asked about again.
+const MAX_VERSIONS: usize = 16 * 1024;
+
+#[derive(Debug)]
+pub(crate) struct Backups {
+    connections: Connections,
+    turns: Semaphore,
+    ready: Mutex<BTreeMap<KeyringId, (Instant, BackupConfirmed)>>,
+    confirmed: Mutex<BTreeSet<(KeyId, VersionId)>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Backups {
+    pub fn new(connections: Connections) -> Self {
+        Self { connections, turns: Semaphore::new(MAX_QUESTIONS), ready: Mutex::default(), confirmed: Mutex::default() }
+    }
+
+    /// Refuses a write that no backup would take, before it is signed. Pass the result to [`Backups::after_write`].
+    ///
+    /// # Errors
+    /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
+    pub async fn before_write(&self, keyring: &Keyring) -> Result<BackupConfirmed, ServiceError> {
+        let recent = lock(&self.ready).get(&keyring.id).copied().filter(|(at, _)| at.elapsed() < READINESS_AGE);
+        if let Some((_, answer)) = recent {
+            return Ok(answer);
+        }
+        let asked = Instant::now();
+        let answer = self.ask(&keyring.root.quorums, ConfirmBackup::Readiness { keyring: keyring.id }).await?;
+        lock(&self.ready).insert(keyring.id, (asked, answer));
+        Ok(answer)
+    }
+
+    /// Waits until a version that this gateway has stored is in the backup, with its record.
+    ///
+    /// # Errors
+    /// [`ServiceError::OutcomeUnknown`].
+    pub async fn after_write(
+        &self,
+        keyring: &Keyring,
+        before: BackupConfirmed,
+        (key, version): (KeyId, VersionId),
+    ) -> Result<(), ServiceError> {
+        if !before.is_required {
+            return Ok(());
+        }
+        let mut last = ServiceError::Unavailable("the key is in no backup yet".to_owned());
+        let repeat = async {
+            let mut pause = FIRST_RETRY_DELAY;
+            while let Err(error) = self.ask(&keyring.root.quorums, ConfirmBackup::Write { key, version }).await {
+                last = error;
+                tokio::time::sleep(pause).await;
+                pause *= 2;
+            }
+        };
+        tokio::time::timeout(WRITE_TIMEOUT, repeat).await.map_err(|_| unknown(last))
+    }
+
+    /// Checks that new data may depend on a version.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
+    pub async fn before_use(&self, wanted: &WantedVersion) -> Result<(), ServiceError> {
+        let (key, version) = (wanted.key, wanted.version);
+        if lock(&self.confirmed).contains(&(key, version)) {
+            return Ok(());
+        }
+        if self.ask(&wanted.root.quorums, ConfirmBackup::Version { key, version }).await?.is_required {
+            let mut confirmed = lock(&self.confirmed);
+            if confirmed.len() >= MAX_VERSIONS {
+                confirmed.clear();
+            }
+            confirmed.insert((key, version));
+        }
+        Ok(())
+    }
+
+    /// Needs as many custodians as open the root. After a write, one of them also has to be among those that stored all of it.
+    async fn ask(&self, quorums: &RootQuorums, question: ConfirmBackup) -> Result<BackupConfirmed, ServiceError> {
+        let turn = tokio::time::timeout(TIMEOUT, self.turns.acquire()).await;
+        let _turn = turn.map_err(|_| ServiceError::Unavailable("too many writes wait for a backup; retry".into()))?;
+        let is_write = matches!(question, ConfirmBackup::Write { .. });
+        let enough = |nodes: &BTreeSet<NodeId>| quorums.can_open(nodes) && (!is_write || quorums.can_survey(nodes));
+        let ask = move |session: &mut Session| match session.post_json(PATH, &question) {
+            // Nodes of 0.5.0 let no gateway wait.
+            Err(error) if is_unknown_path(&error) => Ok(BackupConfirmed { is_required: false }),
+            answer => answer,
+        };
+        let answers = self.connections.gather(quorums.members(), TIMEOUT, enough, ask).await;
+        match enough(&answers.nodes()) {
+            true => Ok(BackupConfirmed { is_required: answers.shown.values().any(|answer| answer.is_required) }),
+            false => Err(answers.error(&quorums.members(), enough)),
+        }
+    }
+}
+
+fn is_unknown_path(error: &ClientError) -> bool {
+    error.code() == Some(Code::NotFound)
+}
