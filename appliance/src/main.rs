@@ -24,6 +24,8 @@ use std::env;
 use std::process::ExitCode;
 
 use error::ApplianceError;
+#[cfg(test)]
+use keymesh_test_features as _;
 
 fn main() -> ExitCode {
     let command = env::args().nth(1).unwrap_or_default();

@@ -133,7 +133,7 @@ impl Graph {
         if self.contains(&id) {
             return Insertion::Known;
         }
-        let mut parents: SmallVec<[Index; 2]> = SmallVec::with_capacity(statement.parents().len());
+        let mut parents: SmallVec<Index, 2> = SmallVec::with_capacity(statement.parents().len());
         let mut missing = Vec::new();
         for parent in statement.parents() {
             match self.index(parent) {
@@ -231,7 +231,7 @@ impl Graph {
                     return true;
                 }
             } else if entry.height > floor && seen.insert(next) {
-                open.extend_from_slice(&entry.parents);
+                open.extend(&entry.parents);
             }
         }
         false
@@ -255,7 +255,7 @@ impl Graph {
         while let Some(next) = open.pop() {
             let entry = self.entries.links(next);
             if entry.height > floor && visited.insert(next) && !entry.covers {
-                open.extend_from_slice(&entry.parents);
+                open.extend(&entry.parents);
             }
         }
         let mut descendants: BTreeSet<Index> = BTreeSet::new();
@@ -408,7 +408,7 @@ impl Graph {
             if entry.covers {
                 self.aside.fill(next, seen);
             } else {
-                open.extend_from_slice(&entry.parents);
+                open.extend(&entry.parents);
             }
         }
     }

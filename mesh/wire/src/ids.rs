@@ -208,46 +208,88 @@ macro_rules! id {
 
 id!(
     /// SHA-256 of a statement's domain and exact payload bytes.
-    StatementId, 32, "stm");
+    StatementId,
+    32,
+    "stm"
+);
 id!(
     /// A replicated document: the id of the statement that created it.
-    DocumentId, 32, "doc");
+    DocumentId,
+    32,
+    "doc"
+);
 id!(
     /// A mesh: the id of its genesis statement.
-    MeshId, 32, "mesh");
+    MeshId,
+    32,
+    "mesh"
+);
 id!(
     /// A tenant: the id of its genesis statement.
-    TenantId, 32, "ten");
+    TenantId,
+    32,
+    "ten"
+);
 id!(
     /// A namespace: the id of the statement that created it.
-    NamespaceId, 32, "ns");
+    NamespaceId,
+    32,
+    "ns"
+);
 id!(
     /// A keyring: a hash over its document, author and nonce ([`crate::body::keyring_id`]).
-    KeyringId, 32, "ring");
+    KeyringId,
+    32,
+    "ring"
+);
 id!(
     /// A key: a hash over its document, author and nonce ([`crate::body::key_id`]).
-    KeyId, 32, "key");
+    KeyId,
+    32,
+    "key"
+);
 id!(
     /// A root: the id of the statement that proposed it.
-    RootId, 32, "root");
+    RootId,
+    32,
+    "root"
+);
 id!(
     /// A party that signs: its Ed25519 public key.
-    PrincipalId, 32, "who");
+    PrincipalId,
+    32,
+    "who"
+);
 id!(
     /// SHA-256 of a ciphertext in the erasable store.
-    BlobHash, 32, "blob");
+    BlobHash,
+    32,
+    "blob"
+);
 id!(
     /// A version of a key: random, so that versions from both sides of a partition do not collide.
-    VersionId, 16, "ver");
+    VersionId,
+    16,
+    "ver"
+);
 id!(
     /// The hash of a change's tenant and operations. It covers no author, time or block.
-    ChangeId, 32, "chg");
+    ChangeId,
+    32,
+    "chg"
+);
 id!(
     /// A client's request; a retry has the same id.
-    RequestId, 16, "req");
+    RequestId,
+    16,
+    "req"
+);
 id!(
     /// A single-use number.
-    Nonce, 16, "nonce");
+    Nonce,
+    16,
+    "nonce"
+);
 
 impl BlobHash {
     /// Returns the hash of these bytes.

@@ -208,7 +208,10 @@ impl Story {
         let lie = match self.only {
             Some(only) if !lies.contains(&only) => return None,
             Some(only) => Some(only),
-            None => Some(lies[draw::place(rng, lies.len())]).filter(|_| draw::chance(rng, 900)),
+            None => {
+                let lie = lies[draw::place(rng, lies.len())];
+                draw::chance(rng, 900).then_some(lie)
+            }
         };
         if lie == Some(Lie::Gap) {
             self.host.lock().liar.draw_gap();
@@ -216,7 +219,7 @@ impl Story {
         let honest = (liar + 1 + draw::place(rng, NODES - 1)) % NODES;
         let trouble = match draw::place(rng, 10) {
             0 => Trouble::NodeDown(honest),
-            1 => Trouble::Partition(Some(honest).filter(|_| draw::chance(rng, 500))),
+            1 => Trouble::Partition(draw::chance(rng, 500).then_some(honest)),
             2 if honest.is_multiple_of(2) => Trouble::HangingDisk(honest),
             2 => Trouble::SlowNode(honest),
             _ => Trouble::None,

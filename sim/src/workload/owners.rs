@@ -30,7 +30,8 @@ impl Run {
         for assignments in [0, 1 + self.place(2), 0] {
             for _ in 0..assignments {
                 let Some(node) = self.holder(tenant) else { return };
-                let owner = Some(self.some_machine(tenant)).filter(|_| self.place(6) > 0);
+                let machine = self.some_machine(tenant);
+                let owner = (self.place(6) > 0).then_some(machine);
                 self.say(
                     tenant,
                     node,

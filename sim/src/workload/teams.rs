@@ -92,7 +92,7 @@ impl Run {
             }
             // The member may have no right in this namespace.
             _ => {
-                let parent = Some(namespace).filter(|_| self.place(4) > 0);
+                let parent = (self.place(4) > 0).then_some(namespace);
                 Body::CreateNamespace(NewNamespace { parent, name: MEMBERS[who].into() })
             }
         };

@@ -409,8 +409,7 @@ fn form(path: &Path, text: &str) -> Form {
     if is_called(&["cedar"]) || ["permit", "forbid", "@", "//"].iter().any(|word| first.starts_with(word)) {
         return Form::Cedar;
     }
-    let separator =
-        [b'\t', b';', b','].into_iter().max_by_key(|mark| first.bytes().filter(|byte| byte == mark).count());
+    let separator = b"\t;,".iter().copied().max_by_key(|mark| first.bytes().filter(|byte| byte == mark).count());
     match separator {
         Some(mark) if is_called(&["csv", "tsv"]) => Form::Table(mark),
         Some(mark) if !first.starts_with('[') && !first.contains('=') && first.contains(char::from(mark)) => {

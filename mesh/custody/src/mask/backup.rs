@@ -40,7 +40,7 @@ pub fn create(secret: &[u8; 32], context: &[u8], threshold: u8, holders: &[&[u8]
 
 /// Opens the share of a holder, counted from 1, with the seed of the holder's X-Wing key.
 pub fn open(seed: &[u8; 32], context: &[u8], holder: u8, backup: &[u8]) -> Option<Secret> {
-    let part = backup.chunks_exact(SHARE_BYTES).nth(usize::from(holder.checked_sub(1)?))?;
+    let part = backup.as_chunks::<SHARE_BYTES>().0.get(usize::from(holder.checked_sub(1)?))?;
     let (ciphertext, sealed) = part.split_first_chunk()?;
     let share = cipher(&*decapsulate(seed, ciphertext)?, context, holder).decrypt(sealed)?;
     <[u8; 32]>::try_from(share.as_slice()).ok().map(Zeroizing::new)

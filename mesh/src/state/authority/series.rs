@@ -15,7 +15,7 @@ use crate::state::graph::{Index, PivotalAncestors};
 
 /// A set of pivotal statements, by their columns. Contains the words of 64 bits that are not zero, ordered by place.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Series(SmallVec<[(usize, u64); 1]>);
+pub(super) struct Series(SmallVec<(usize, u64), 1>);
 
 /// The statements that give one right, and those that take it away.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl<C> Encode<C> for Series {
 
 impl<'b, C> Decode<'b, C> for Series {
     fn decode(from: &mut Decoder<'b>, context: &mut C) -> Result<Self, decode::Error> {
-        Ok(Self(SmallVec::from_slice(&Vec::decode(from, context)?)))
+        Ok(Self(SmallVec::from(&Vec::decode(from, context)?[..])))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::archive::{DocumentArchive, Table, push_sparingly, record};
 pub struct Entry {
     pub statement: CheckedStatement,
     /// The indexes of its parents.
-    pub parents: SmallVec<[Index; 2]>,
+    pub parents: SmallVec<Index, 2>,
     pub(super) height: u32,
     pub(super) past: PivotalAncestors,
     pub(super) marks: Marks,
@@ -86,7 +86,7 @@ impl Place {
 
 /// The part of an [`Entry`] that searches for ancestors need.
 pub(super) struct Links {
-    pub(super) parents: SmallVec<[Index; 2]>,
+    pub(super) parents: SmallVec<Index, 2>,
     pub(super) height: u32,
     pub(super) covers: bool,
 }

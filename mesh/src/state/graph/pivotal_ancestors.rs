@@ -21,7 +21,7 @@ struct Words {
     /// The number of words up to the last one that is not zero.
     len: usize,
     /// The words before `len` that lack a column, ordered by place. All others are full.
-    partial: SmallVec<[(usize, u64); 1]>,
+    partial: SmallVec<(usize, u64), 1>,
 }
 
 /// [`Words`] in the archive.
@@ -41,7 +41,7 @@ impl<C> Encode<C> for PivotalAncestors {
 impl<'b, C> Decode<'b, C> for PivotalAncestors {
     fn decode(from: &mut Decoder<'b>, context: &mut C) -> Result<Self, decode::Error> {
         let StoredWords { len, partial } = StoredWords::decode(from, context)?;
-        Ok(Self(Arc::new(Words { len, partial: SmallVec::from_slice(&partial) })))
+        Ok(Self(Arc::new(Words { len, partial: SmallVec::from(&partial[..]) })))
     }
 }
 

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 /// One value for each of a few roots, ordered by root.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ByRoot<T>(SmallVec<[(RootId, T); 1]>);
+pub struct ByRoot<T>(SmallVec<(RootId, T), 1>);
 
 impl<T> ByRoot<T> {
     pub fn get(&self, root: &RootId) -> Option<&T> {
@@ -36,7 +36,7 @@ impl<T> ByRoot<T> {
 impl<T> FromIterator<(RootId, T)> for ByRoot<T> {
     /// Collects values of distinct roots.
     fn from_iter<I: IntoIterator<Item = (RootId, T)>>(values: I) -> Self {
-        let mut values: SmallVec<[(RootId, T); 1]> = values.into_iter().collect();
+        let mut values: SmallVec<(RootId, T), 1> = values.into_iter().collect();
         values.sort_by_key(|(root, _)| *root);
         Self(values)
     }

@@ -246,7 +246,7 @@ impl TenantState {
                 let vouched_by = vouching.map(|(_, lessee)| *lessee).collect();
                 let accusers = record.accused.get(&made.id).cloned().unwrap_or_default();
                 let may_lease = |node: &&NodeId| self.nodes.get(*node).is_some_and(|placement| placement.lessee);
-                let maker = Some((made.index, creator)).filter(|_| !made.is_copy);
+                let maker = (!made.is_copy).then_some((made.index, creator));
                 GenerationState {
                     id: made.id,
                     generation: made.generation.clone(),

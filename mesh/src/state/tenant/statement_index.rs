@@ -10,13 +10,13 @@ use keymesh_wire::ids::{KeyId, KeyringId, Nonce, PrincipalId, StatementId};
 use keymesh_wire::kinds::Object;
 use keymesh_wire::statement::CheckedStatement;
 use minicbor::{Decode, Encode};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::archive::{Changes, DocumentArchive, Table};
 use crate::state::graph::{Graph, Index};
 
 /// The positions of statements in the graph.
-pub(super) type Positions = SmallVec<[Index; 2]>;
+pub(super) type Positions = SmallVec<Index, 2>;
 
 /// An object that statements are about. A start folds objects in this order, because later ones depend on earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
@@ -140,17 +140,17 @@ impl StatementIndex {
 
     /// Adds a new statement.
     pub(super) fn add(&mut self, graph: &Graph, index: Index) {
-        let objects: SmallVec<[ObjectId; 2]> = match object(&graph.entries()[index].statement) {
-            Some(IndexedObject::Key(key)) => smallvec![ObjectId::Key(key)],
+        let objects: SmallVec<ObjectId, 2> = match object(&graph.entries()[index].statement) {
+            Some(IndexedObject::Key(key)) => SmallVec::from([ObjectId::Key(key)]),
             Some(IndexedObject::Vote(instance, ticket)) => {
                 [ObjectId::Instance(instance.to_owned())].into_iter().chain(ticket.map(ObjectId::Ticket)).collect()
             }
             Some(IndexedObject::Witnessed(targets)) => targets.iter().copied().map(ObjectId::Denial).collect(),
             Some(IndexedObject::Lifted(targets)) => targets.iter().copied().map(ObjectId::Lifts).collect(),
-            Some(IndexedObject::Approved(agent, key)) => smallvec![ObjectId::Approvals((agent, key).into())],
-            Some(IndexedObject::History(agent)) => smallvec![ObjectId::History(agent)],
-            Some(IndexedObject::Header(key, volume)) => smallvec![ObjectId::Header((key, volume).into())],
-            Some(IndexedObject::Expiry(keyring, key)) => smallvec![ObjectId::Expiry((keyring, key).into())],
+            Some(IndexedObject::Approved(agent, key)) => SmallVec::from([ObjectId::Approvals((agent, key).into())]),
+            Some(IndexedObject::History(agent)) => SmallVec::from([ObjectId::History(agent)]),
+            Some(IndexedObject::Header(key, volume)) => SmallVec::from([ObjectId::Header((key, volume).into())]),
+            Some(IndexedObject::Expiry(keyring, key)) => SmallVec::from([ObjectId::Expiry((keyring, key).into())]),
             Some(IndexedObject::Erased(keys)) => {
                 // One statement can name a thousand keys that do not exist, so ignore keys that no ancestor destroys.
                 let is_destroyed = |key: &KeyId| {

@@ -65,7 +65,7 @@ impl Secret {
             let at = match version.value {
                 ValueRef::Is(id) => place(id),
                 // The previous version may be lost.
-                ValueRef::After(id) => place(id).map(|at| at + 1).or(Some(next).filter(|_| object.gaps.versions > 0)),
+                ValueRef::After(id) => place(id).map(|at| at + 1).or((object.gaps.versions > 0).then_some(next)),
                 ValueRef::First => Some(0),
             };
             // A version can arrive later than the attributes that mention it.

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 use keymesh_mesh::archive::{Archive, Changes, Row};
 use keymesh_wire::ids::DocumentId;
-use redb::{Database, ReadOnlyTable, ReadableDatabase, StorageBackend, TableDefinition};
+use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable as _, StorageBackend, TableDefinition};
 
 use super::error::DiskError;
 use super::redb_store::{open_database, open_file, store_file, verified_value, with_checksum};

@@ -155,23 +155,23 @@ impl State {
 }
 
 impl redb::StorageBackend for CutFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.length())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.read_at(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
+        Ok(self.read_at(offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.set_length(len)
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
+        Ok(self.set_length(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.sync_all()
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
+        Ok(self.sync_all()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.put_at(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.put_at(offset, data)?)
     }
 }

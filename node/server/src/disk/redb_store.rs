@@ -193,7 +193,7 @@ impl RedbStore {
         let [from, to] = keys.each_ref().map(|bound| bound.as_ref().map(|key| &key[..]));
         let ids = || -> Result<Vec<_>, redb::Error> {
             let table = self.begin_read()?.open_table(table(Family::Statements))?;
-            let records = table.range::<&[u8]>((from, to))?.take(limit);
+            let records = table.range((from, to))?.take(limit);
             let ids = records.map(|record| record.map(|(key, _)| statement_of_key(key.value())));
             Ok(ids.filter_map(Result::transpose).collect::<Result<_, _>>()?)
         };
@@ -235,7 +235,9 @@ impl RedbStore {
         take: &mut Reading<'_>,
     ) -> Result<Self, DiskError> {
         let damaged = |what: &str| DiskError::StoreDamaged { path: path.to_path_buf(), what: what.to_owned() };
-        if backend.len().map_err(DiskError::io(path, "reading the length"))? == 0 {
+        if backend.len().map_err(|error| failure(path, "reading the length", redb::StorageError::from(error).into()))?
+            == 0
+        {
             return Err(damaged("the file is empty"));
         }
         let db = open_database(path, backend)?;

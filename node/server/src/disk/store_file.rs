@@ -2,7 +2,6 @@
 //! after other programs have filled the disk.
 
 use std::fs::File;
-use std::io;
 use std::ops::Bound;
 
 use redb::backends::FileBackend;
@@ -19,20 +18,20 @@ pub(super) struct StoreFile {
 
 impl StoreFile {
     pub(super) fn new(file: File) -> Result<Self, redb::Error> {
-        Ok(Self { redb: FileBackend::new(file.try_clone()?)?, file })
+        Ok(Self { redb: FileBackend::new(file.try_clone()?), file })
     }
 }
 
 impl StorageBackend for StoreFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.redb.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.redb.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let now = self.len()?;
         // redb doubles the file. If there is not enough space to reserve that much, the remaining space may still
         // suffice.
@@ -42,15 +41,15 @@ impl StorageBackend for StoreFile {
         self.redb.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.redb.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.redb.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.redb.close()
     }
 

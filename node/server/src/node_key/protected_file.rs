@@ -156,7 +156,7 @@ fn encrypt(key: &NodeKey, encryption: &Secret32) -> Vec<u8> {
     let sealing = key.identity.sealing();
     let parts = [key.identity.expose_seed(), sealing.expose_secret().expose_secret(), key.shares.expose_secret()];
     let plain = SecretBytes::build(parts.len() * Secret32::LEN, |out| {
-        for (place, part) in out.chunks_exact_mut(Secret32::LEN).zip(parts) {
+        for (place, part) in out.as_chunks_mut::<{ Secret32::LEN }>().0.iter_mut().zip(parts) {
             place.copy_from_slice(part);
         }
     });

@@ -1,5 +1,7 @@
 //! The libp2p swarm: its behaviours, its limits, and the addresses it listens on.
 
+#![expect(unreachable_code, reason = "the derived behaviour converts events that cannot occur")]
+
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::time::WallTime;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::request_log::RequestLog;
 use super::{Report, Section};
@@ -100,7 +100,7 @@ pub fn render(title: &str, lead: &str, report: &Report, zones: &[Zone], span: (W
                 meta name="viewport" content="width=device-width,initial-scale=1";
                 meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
                 title { (title) " - keymesh" }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { (title) }
@@ -117,7 +117,7 @@ pub fn render(title: &str, lead: &str, report: &Report, zones: &[Zone], span: (W
     page.into_string()
 }
 
-fn table(section: &Section) -> Markup {
+fn table(section: &Section) -> Html {
     let more = section.rows.len().saturating_sub(MAX_ROWS);
     html! {
         h2 { (section.title) }
@@ -153,7 +153,7 @@ fn bars(marks: &[Mark], (from, to): (WallTime, WallTime)) -> Vec<[u64; 3]> {
     bars
 }
 
-fn timeline(marks: &[Mark], span: (WallTime, WallTime)) -> Markup {
+fn timeline(marks: &[Mark], span: (WallTime, WallTime)) -> Html {
     let (bars, wide) = (bars(marks, span), WIDTH / BARS);
     let most = bars.iter().map(|bar| bar.iter().sum()).max().unwrap_or(0u64).max(1);
     let begin = |bar: usize| WallTime(span.0.0 + (span.1.0.saturating_sub(span.0.0)) / BARS as u64 * bar as u64);
@@ -186,7 +186,7 @@ fn timeline(marks: &[Mark], span: (WallTime, WallTime)) -> Markup {
     }
 }
 
-fn map(zones: &[Zone]) -> Markup {
+fn map(zones: &[Zone]) -> Html {
     let mut providers: BTreeMap<&str, Vec<&Zone>> = BTreeMap::new();
     for zone in zones {
         providers.entry(&zone.provider).or_default().push(zone);

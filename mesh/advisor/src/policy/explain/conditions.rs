@@ -57,11 +57,8 @@ fn scope_condition(side: &str, constraint: &Value) -> Option<ParsedCondition> {
     let text = match constraint.get("op")?.as_str()? {
         "==" => format!("{side} == {}", entity(constraint)?),
         "in" => format!("{side} in {}", entity(constraint)?),
-        "is" => match constraint.get("in").and_then(entity) {
-            Some(place) => format!("{side} in {place}"),
-            // Only one type of principal and one of resource exist, so this is always true.
-            None => return None,
-        },
+        // Only one type of principal and one of resource exist, so `is` alone is always true.
+        "is" => format!("{side} in {}", constraint.get("in").and_then(entity)?),
         _ => return None,
     };
     let mut rule = anything();

@@ -1,6 +1,6 @@
 //! Small pictures inside pages. Each stands next to a text with the same meaning, and has that text's colour.
 
-use maud::{Markup, Render, html};
+use maud::{Output, ToHtml, html};
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Icon {
@@ -13,8 +13,8 @@ pub(super) enum Icon {
     Logo,
 }
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut Output) {
         const RING: &str = "M2 12a10 10 0 1 0 20 0a10 10 0 1 0-20 0";
         let (outline, inside) = match self {
             Self::Check => (RING, "M7.5 12.5l3 3l6-7"),
@@ -25,6 +25,6 @@ impl Render for Icon {
             Self::Key => ("M2.5 12a4.5 4.5 0 1 0 9 0a4.5 4.5 0 1 0-9 0", "M11.5 12h10v4m-4-4v3"),
             Self::Logo => ("M12 2l8.7 5v10L12 22l-8.7-5V7z", "M9.5 10a2.5 2.5 0 1 0 5 0a2.5 2.5 0 1 0-5 0M12 12.5v4"),
         };
-        html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d={ (outline) (inside) } {} } }
+        output.push(html! { svg.icon viewBox="0 0 24 24" aria-hidden="true" { path d={ (outline) (inside) } {} } });
     }
 }

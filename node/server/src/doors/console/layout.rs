@@ -2,7 +2,7 @@
 
 use keymesh_wire::error::WireError;
 use keymesh_wire::printable::printable;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::command::ShellCommand;
 use super::icons::Icon;
@@ -30,14 +30,14 @@ pub(super) struct Page {
     pub(super) title: &'static str,
     /// The commands that show the same.
     pub(super) commands: Vec<ShellCommand>,
-    pub(super) content: Markup,
+    pub(super) content: Html,
     /// What is wrong with the request. The page shows it above its content, so that a form keeps its values.
     pub(super) problem: Option<WireError>,
     pub(super) banner: Option<Banner>,
 }
 
 impl Page {
-    pub(super) fn new(id: &'static str, title: &'static str, commands: Vec<ShellCommand>, content: Markup) -> Self {
+    pub(super) fn new(id: &'static str, title: &'static str, commands: Vec<ShellCommand>, content: Html) -> Self {
         Self { id, title, commands, content, problem: None, banner: None }
     }
 }
@@ -49,7 +49,7 @@ pub(super) struct Banner {
     pub(super) title: String,
     /// The number of seconds after which the page reloads itself.
     pub(super) refresh: Option<u32>,
-    pub(super) content: Markup,
+    pub(super) content: Html,
 }
 
 /// The visitor and place that every page names.
@@ -97,11 +97,11 @@ pub(super) fn page(page: &Page, frame: &Frame<'_>) -> String {
 }
 
 /// Renders a page for people who have not signed in.
-pub(super) fn outside(title: &str, id: &str, content: &Markup) -> String {
+pub(super) fn outside(title: &str, id: &str, content: &Html) -> String {
     document(title, None, &html! { main id={ "page-" (id) } .card { (Icon::Logo) h1 { (title) } (content) } })
 }
 
-fn document(title: &str, banner: Option<&Banner>, body: &Markup) -> String {
+fn document(title: &str, banner: Option<&Banner>, body: &Html) -> String {
     let colour = match banner.map(|banner| banner.tone) {
         Some(Tone::Good) => "green",
         Some(Tone::Warn) => "orange",

@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 
 use keymesh_advisor::words::MIN_ID_DIGITS;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::csv::Csv;
 use super::fields::{Fields, link};
@@ -160,7 +160,7 @@ impl<const N: usize> Rows<N> {
     }
 
     /// Shows the first `M` columns as a table. `empty` describes a list without entries, if there is no filter.
-    pub(super) fn table<const M: usize>(&self, empty: &str, cells: impl Fn(&[String; N]) -> [Markup; M]) -> Markup {
+    pub(super) fn table<const M: usize>(&self, empty: &str, cells: impl Fn(&[String; N]) -> [Html; M]) -> Html {
         let (selection, list) = (&self.selection, self.selection.list);
         let head = |column: usize| {
             let is_sorted = column == selection.sort;
@@ -170,7 +170,7 @@ impl<const N: usize> Rows<N> {
             html! { th scope="col" aria-sort=[direction] { a href=(target) { (list.columns[column].title) } } }
         };
         let titles: [&str; M] = std::array::from_fn(|column| list.columns[column].title);
-        let rows: Vec<[Markup; M]> = self.rows.iter().map(cells).collect();
+        let rows: Vec<[Html; M]> = self.rows.iter().map(cells).collect();
         self.around(
             empty,
             &parts::table_with(list.id, &html! { @for column in 0..M { (head(column)) } }, titles, &rows),
@@ -178,7 +178,7 @@ impl<const N: usize> Rows<N> {
     }
 
     /// Shows the filter, the rows as `shown`, and links to the other pages and the file.
-    pub(super) fn around(&self, empty: &str, shown: &Markup) -> Markup {
+    pub(super) fn around(&self, empty: &str, shown: &Html) -> Html {
         let Selection { list, kept, filter, from, sort, is_descending, .. } = &self.selection;
         let ([field, label, example], order) = (list.filter, self.selection.order(*sort, *is_descending));
         let page = |from: usize| self.selection.link(order.as_deref(), ("from", Some(from.to_string().as_str())));

@@ -9,7 +9,7 @@ use keymesh_wire::error::WireError;
 use keymesh_wire::printable::{count, printable};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::command::ShellCommand;
 use super::fields::link;
@@ -46,17 +46,17 @@ impl Tone {
 }
 
 /// Shows text that other people chose.
-pub(super) fn name(text: &str) -> Markup {
+pub(super) fn name(text: &str) -> Html {
     html! { bdi { (printable(text)) } }
 }
 
 /// Shows a name on one line. The stylesheet shortens a long one, and the pointer reveals the rest.
-pub(super) fn short_name(text: &str) -> Markup {
+pub(super) fn short_name(text: &str) -> Html {
     html! { @if !text.is_empty() { bdi.short title=(printable(text)) { (printable(text)) } } }
 }
 
 /// Shows a machine as its cloud does, with a link to its requests.
-pub(super) fn machine(id: &str) -> Markup {
+pub(super) fn machine(id: &str) -> Html {
     let last = instances::machine(id);
     html! {
         a.machine href=(link("/releases", &[("machine", Some(id))])) title=(printable(id)) {
@@ -66,7 +66,7 @@ pub(super) fn machine(id: &str) -> Markup {
 }
 
 /// Shows a message. What it has between backticks becomes code.
-pub(super) fn message(text: &str) -> Markup {
+pub(super) fn message(text: &str) -> Html {
     html! {
         @for (place, part) in text.split('`').enumerate() {
             @if place.is_multiple_of(2) { (name(part)) } @else { code { (name(part)) } }
@@ -80,22 +80,22 @@ pub(super) fn capitalised(text: &str) -> String {
 }
 
 /// Shows a description that starts with a word of this program, and contains names.
-pub(super) fn sentence(text: &str) -> Markup {
+pub(super) fn sentence(text: &str) -> Html {
     name(&capitalised(text))
 }
 
 /// Shows an error.
-pub(super) fn problem(error: &WireError) -> Markup {
+pub(super) fn problem(error: &WireError) -> Html {
     html! { p #problem .notice.bad role="alert" { (message(&capitalised(&error.message))) } }
 }
 
 /// Shows what is missing on a page.
-pub(super) fn gaps(gaps: &[String]) -> Markup {
+pub(super) fn gaps(gaps: &[String]) -> Html {
     html! { @for gap in gaps { p.notice.warn.gap { (message(gap)) } } }
 }
 
 /// Shows a command to copy.
-pub(super) fn command(command: &ShellCommand) -> Markup {
+pub(super) fn command(command: &ShellCommand) -> Html {
     html! { pre { code.command { (command.as_str()) } } }
 }
 
@@ -140,29 +140,29 @@ fn day_and_time(time: WallTime) -> String {
 }
 
 /// Shows a time in UTC, with its distance from now.
-pub(super) fn moment(time: WallTime, now: WallTime) -> Markup {
+pub(super) fn moment(time: WallTime, now: WallTime) -> Html {
     html! { time datetime=(rfc3339::format(time)) { (day_and_time(time)) } small { " " (distance(time, now)) } }
 }
 
 /// Shows the distance of a time from now.
-pub(super) fn ago(time: WallTime, now: WallTime) -> Markup {
+pub(super) fn ago(time: WallTime, now: WallTime) -> Html {
     html! { time datetime=(rfc3339::format(time)) title=(day_and_time(time)) { (distance(time, now)) } }
 }
 
 /// Shows a time of a list's row, which may be empty, with [`moment`] or [`ago`].
-pub(super) fn time_in(text: &str, now: WallTime, show: fn(WallTime, WallTime) -> Markup) -> Markup {
+pub(super) fn time_in(text: &str, now: WallTime, show: fn(WallTime, WallTime) -> Html) -> Html {
     rfc3339::parse(text).map(|time| show(time, now)).unwrap_or_default()
 }
 
 /// Shows the time at which a page was made.
-pub(super) fn clock(now: WallTime) -> Markup {
+pub(super) fn clock(now: WallTime) -> Html {
     let text = day_and_time(now);
     let (day, time) = text.split_once(' ').unwrap_or_default();
     html! { time datetime=(rfc3339::format(now)) { b { (time) } " " (day) } }
 }
 
 /// Shows links to the previous and the next page, each with its label.
-pub(super) fn pager(previous: Option<(&str, String)>, next: Option<(&str, String)>) -> Markup {
+pub(super) fn pager(previous: Option<(&str, String)>, next: Option<(&str, String)>) -> Html {
     html! {
         @if previous.is_some() || next.is_some() {
             p.pager {
@@ -174,22 +174,22 @@ pub(super) fn pager(previous: Option<(&str, String)>, next: Option<(&str, String
 }
 
 /// Shows the link to a list as a file.
-pub(super) fn download(link: &str) -> Markup {
+pub(super) fn download(link: &str) -> Html {
     html! { " " a.download href=(link) download { "Download CSV" } }
 }
 
 /// Shows text in the colour of errors if `is_bad`.
-pub(super) fn flagged(text: &str, is_bad: bool) -> Markup {
+pub(super) fn flagged(text: &str, is_bad: bool) -> Html {
     html! { span.bad[is_bad] { (text) } }
 }
 
 /// Shows a state.
-pub(super) fn badge(text: &str, tone: Tone) -> Markup {
+pub(super) fn badge(text: &str, tone: Tone) -> Html {
     html! { span class={ "badge " (tone.class()) } { (text) } }
 }
 
 /// Shows a table, or a message if it has no rows.
-pub(super) fn table<const N: usize>(id: &str, titles: [&str; N], rows: &[[Markup; N]], empty: &str) -> Markup {
+pub(super) fn table<const N: usize>(id: &str, titles: [&str; N], rows: &[[Html; N]], empty: &str) -> Html {
     if rows.is_empty() {
         return html! { p id=(id) .empty { (message(empty)) } };
     }
@@ -198,7 +198,7 @@ pub(super) fn table<const N: usize>(id: &str, titles: [&str; N], rows: &[[Markup
 
 /// Shows a table with these cells in its head. On narrow screens, the stylesheet shows each row as a list, with the
 /// titles from `data-title`.
-pub(super) fn table_with<const N: usize>(id: &str, head: &Markup, titles: [&str; N], rows: &[[Markup; N]]) -> Markup {
+pub(super) fn table_with<const N: usize>(id: &str, head: &Html, titles: [&str; N], rows: &[[Html; N]]) -> Html {
     html! {
         div.wide {
             table id=(id) {

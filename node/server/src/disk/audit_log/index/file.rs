@@ -208,7 +208,12 @@ impl Lookup for Stored {
                     let mut bytes = vec![0; u32::from_be_bytes(number(&entry, 12)) as usize * 4];
                     let entries = self.terms_at() + u64::from(self.terms) * TERM as u64;
                     self.file.read_exact_at(&mut bytes, entries + place * 4)?;
-                    return Ok(bytes.chunks_exact(4).map(|record| u32::from_be_bytes(number(record, 0))).collect());
+                    return Ok(bytes
+                        .as_chunks::<4>()
+                        .0
+                        .iter()
+                        .map(|record| u32::from_be_bytes(number(record, 0)))
+                        .collect());
                 }
             }
         }

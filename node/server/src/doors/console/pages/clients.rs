@@ -5,7 +5,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::NewClient;
 use keymesh_wire::error::WireError;
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::doors::console::command::ShellCommand;
@@ -54,7 +54,7 @@ fn row(state: &TenantState, client: &NewClient) -> [String; 6] {
     [name.clone(), keyring, protocol.to_string(), operations.join(", "), gateways.len().to_string(), until]
 }
 
-pub(super) fn content(state: &TenantState, rows: &Rows<6>, now: WallTime) -> Markup {
+pub(super) fn content(state: &TenantState, rows: &Rows<6>, now: WallTime) -> Html {
     let cells = |[called, keyring, protocol, operations, gateways, until]: &[String; 6]| {
         [
             html! { a href=(link("/releases", &[("client", Some(called))])) { (short_name(called)) } },
@@ -65,13 +65,13 @@ pub(super) fn content(state: &TenantState, rows: &Rows<6>, now: WallTime) -> Mar
             time_in(until, now, moment),
         ]
     };
-    let guide = |(programs, protocol, page): &(&str, &str, &str)| -> [Markup; 3] {
+    let guide = |(programs, protocol, page): &(&str, &str, &str)| -> [Html; 3] {
         // `--gateway` takes several machines, so another option has to follow it.
         let add = ShellCommand::new("client add").option("gateway", "MACHINE").option("protocol", protocol);
         let add = add.option("tenant", &state.name).argument("NAMESPACE/KEYRING").argument("NAME");
         [html! { (programs) }, command(&add), html! { "docs/reference/" (page) }]
     };
-    let guides: Vec<[Markup; 3]> = PROTOCOLS.iter().map(guide).collect();
+    let guides: Vec<[Html; 3]> = PROTOCOLS.iter().map(guide).collect();
     html! {
         p.intro { "A client is a program, such as a database, that uses keys through a gateway." }
         (rows.table("You see no client.", cells))

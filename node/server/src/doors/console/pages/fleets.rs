@@ -14,7 +14,7 @@ use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::clock;
@@ -118,7 +118,7 @@ fn waits(
     all
 }
 
-pub(super) fn fleets(state: &TenantState, obstacles: impl Fn(&Fleet) -> Option<Vec<Obstacle>>) -> Markup {
+pub(super) fn fleets(state: &TenantState, obstacles: impl Fn(&Fleet) -> Option<Vec<Obstacle>>) -> Html {
     let row = |(called, fleet): (&String, &Fleet)| {
         let closed = obstacles(fleet);
         let who = html! {
@@ -137,12 +137,12 @@ pub(super) fn fleets(state: &TenantState, obstacles: impl Fn(&Fleet) -> Option<V
         };
         [short_name(called), who, html! { (rule) }]
     };
-    let rows: Vec<[Markup; 3]> = state.fleets.iter().map(row).collect();
+    let rows: Vec<[Html; 3]> = state.fleets.iter().map(row).collect();
     table("fleets", ["Fleet", "Who may enrol", "A disk's key moves"], &rows, "You see no fleet yet.")
 }
 
 /// `is_told` is true for a custodian, to which the other nodes forward the machines' reports.
-fn members(rows: &Rows<6>, is_told: bool, now: WallTime) -> Markup {
+fn members(rows: &Rows<6>, is_told: bool, now: WallTime) -> Html {
     let cells = |[id, fleet, condition, seen, keys, waits]: &[String; 6]| {
         let tone = match condition.as_str() {
             "running" => Tone::Good,

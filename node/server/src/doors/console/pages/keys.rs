@@ -10,7 +10,7 @@ use keymesh_wire::body::InstanceFacts;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::doors::console::fields::link;
@@ -117,7 +117,7 @@ async fn list(visit: &Visit, problem: Option<WireError>) -> Result<Reply, WireEr
     }))
 }
 
-fn keys_content(rows: &Rows<5>, now: WallTime) -> Markup {
+fn keys_content(rows: &Rows<5>, now: WallTime) -> Html {
     let cells = |[path, state, versions, expires, id]: &[String; 5]| {
         [
             html! { a href=(link("/keys", &[("key", Some(id))])) { (short_name(path)) } },
@@ -177,7 +177,7 @@ pub(super) fn opener_row(Opener { facts, purpose }: Opener) -> [String; 5] {
     [facts.instance, facts.zone, facts.image, facts.launched_by, purpose]
 }
 
-pub(super) fn access_content(path: &str, key: &KeyId, rows: &Rows<5>, is_halted: bool) -> Markup {
+pub(super) fn access_content(path: &str, key: &KeyId, rows: &Rows<5>, is_halted: bool) -> Html {
     let cells = |[id, zone, image, launcher, purpose]: &[String; 5]| {
         [machine(id), short_name(zone), short_name(image), short_name(launcher), html! { (purpose) }]
     };

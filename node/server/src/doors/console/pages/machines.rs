@@ -2,7 +2,7 @@
 
 use keymesh_wire::entries::InstanceEntry;
 use keymesh_wire::error::WireError;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::doors::console::layout::Page;
@@ -48,7 +48,7 @@ pub(super) fn row(machine: &InstanceEntry) -> [String; 5] {
     [machine.instance.clone(), state.to_owned(), zone, image, launcher]
 }
 
-pub(super) fn content(rows: &Rows<5>) -> Markup {
+pub(super) fn content(rows: &Rows<5>) -> Html {
     let cells = |[id, state, zone, image, launcher]: &[String; 5]| {
         let tone = match state.as_str() {
             "enrolled" => Tone::Good,

@@ -7,7 +7,7 @@ use keymesh_wire::api::{PeerStatus, Status};
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::doors::console::fields::link;
@@ -81,8 +81,8 @@ pub(super) fn rows(state: &TenantState, status: &Status) -> impl Iterator<Item =
     })
 }
 
-pub(super) fn content(rows: &Rows<7>, status: &Status) -> Markup {
-    let cells = |row: &[String; 7]| -> [Markup; 7] {
+pub(super) fn content(rows: &Rows<7>, status: &Status) -> Html {
+    let cells = |row: &[String; 7]| -> [Html; 7] {
         std::array::from_fn(|column| match (column, row[column].as_str()) {
             (0, answers) => badge(answers, if answers == "yes" { Tone::Good } else { Tone::Bad }),
             (1 | 2, name) => short_name(name),
@@ -100,7 +100,7 @@ pub(super) fn content(rows: &Rows<7>, status: &Status) -> Markup {
     }
 }
 
-fn zones(status: &Status) -> Markup {
+fn zones(status: &Status) -> Html {
     let (mut zones, up) = (BTreeMap::<String, (usize, usize)>::new(), connected(status));
     for peer in all_nodes(status) {
         let (answering, all) = zones.entry(peer.zone).or_default();
@@ -115,7 +115,7 @@ fn zones(status: &Status) -> Markup {
             html! { a href=(link("/releases", &[("zone", Some(zone))])) { "Key releases" } },
         ]
     };
-    let rows: Vec<[Markup; 3]> = zones.iter().take(PAGE).map(cells).collect();
+    let rows: Vec<[Html; 3]> = zones.iter().take(PAGE).map(cells).collect();
     html! {
         p #providers .summary { (count(providers.len(), "provider")) ", " (count(zones.len(), "zone")) }
         (table("zones", ["Zone", "Nodes that answer", "Machines there"], &rows, "none"))

@@ -25,7 +25,7 @@ use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
 use keymesh_wire::printable::count;
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::attention::Item;
 use self::verdict::Verdict;
@@ -175,13 +175,13 @@ fn banner(Verdict { tone, headline, second, notes }: Verdict, is_paused: bool, n
     Banner { tone, title: headline, refresh: (!is_paused).then_some(REFRESH_SECONDS), content }
 }
 
-fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]) -> Markup {
+fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]) -> Html {
     // The others only have to ask again.
     let undecided =
         waiting.machines.iter().filter(|entry| entry.required.is_none_or(|required| entry.approvals < required));
     let machines = undecided.clone().map(|entry| entry.agent).collect::<BTreeSet<_>>().len();
     let more = overview.state.pending.len().saturating_sub(proposals.len());
-    let item = |what: Markup, below: Markup| {
+    let item = |what: Html, below: Html| {
         html! { li { span.mark.accent { (Icon::Question) } div { p { a href="/pending" { (what) } } p.meta { (below) } } } }
     };
     html! {
@@ -218,7 +218,7 @@ fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]
     }
 }
 
-fn needs_attention(overview: &Overview<'_>, items: &[Item], has_details: bool) -> Markup {
+fn needs_attention(overview: &Overview<'_>, items: &[Item], has_details: bool) -> Html {
     let (details, urgent): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| item.is_detail);
     html! {
         section #attention .card {
@@ -237,7 +237,7 @@ fn needs_attention(overview: &Overview<'_>, items: &[Item], has_details: bool) -
     }
 }
 
-fn what_changed(overview: &Overview<'_>, changes: &[Change]) -> Markup {
+fn what_changed(overview: &Overview<'_>, changes: &[Change]) -> Html {
     html! {
         section #changes .card {
             h2 { "What changed" }
@@ -270,7 +270,7 @@ fn in_short(state: &TenantState, what: &str) -> String {
     shorten_ids(&words.collect::<Vec<_>>().join(" ").replace("agent of ", "machine "))
 }
 
-fn halts(overview: &Overview<'_>) -> Markup {
+fn halts(overview: &Overview<'_>) -> Html {
     let active = overview.state.halts.iter().filter(|(_, halt)| halt.is_active(overview.now));
     let place = |scope: &Scope| match scope {
         Scope::Tenant => "this tenant".to_owned(),
@@ -288,7 +288,7 @@ fn halts(overview: &Overview<'_>) -> Markup {
     }
 }
 
-fn recovery(overview: &Overview<'_>, backups: &[BackupProgress]) -> Markup {
+fn recovery(overview: &Overview<'_>, backups: &[BackupProgress]) -> Html {
     let Overview { state, status, now, .. } = overview;
     let is_tenant = |document: &&DocumentStatus| document.document == state.tenant.into();
     let backup = status.documents.iter().find(is_tenant).and_then(|document| document.backup);

@@ -12,7 +12,7 @@ use keymesh_mesh::state::document::{LostRight, Pending};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry};
 use keymesh_wire::error::WireError;
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) use self::short_names::ShortNames;
 use super::{Reply, Visit};
@@ -135,7 +135,7 @@ fn agreed(pending: &Pending) -> String {
     format!("{} of {}", pending.persons.len(), pending.required)
 }
 
-pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &ShortNames, now: WallTime) -> Markup {
+pub(super) fn proposal(state: &TenantState, proposal: &Proposal<'_>, names: &ShortNames, now: WallTime) -> Html {
     let Proposal { pending, change, details, is_outdated } = proposal;
     let lost = pending.lost_right(&state.admins);
     let id = pending.statement.to_string();
@@ -209,7 +209,7 @@ pub(super) fn machines(
     names: &ShortNames,
     none: &str,
     now: WallTime,
-) -> Markup {
+) -> Html {
     let has_enough = |entry: &&AwaitedEntry| entry.required.is_some_and(|required| entry.approvals >= required);
     let approved: BTreeSet<[String; 8]> = waiting.iter().filter(has_enough).map(|entry| row(state, entry)).collect();
     let tenant = &state.name;

@@ -15,7 +15,7 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::printable::{list_words, printable};
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::reasons::{Explanation, explain};
 use super::keys::find_key;
@@ -144,8 +144,8 @@ fn command(command: ShellCommand, fields: &Fields, filter: &RequestFilter, relea
         .fold(command, |command, option| command.optional(option, fields.text(option)))
 }
 
-pub(super) fn content(releases: &Releases, missing: &[String], fields: &Fields, context: &Context<'_>) -> Markup {
-    let rows: Vec<[Markup; 5]> = releases.lines.iter().map(|line| cells(line, context)).collect();
+pub(super) fn content(releases: &Releases, missing: &[String], fields: &Fields, context: &Context<'_>) -> Html {
+    let rows: Vec<[Html; 5]> = releases.lines.iter().map(|line| cells(line, context)).collect();
     // A link with the same filter, except for one field.
     let with = |name: &str, value: Option<&str>| {
         let others = FILTER.iter().map(|(name, ..)| *name).chain(["decision"]).filter(|other| *other != name);
@@ -182,7 +182,7 @@ pub(super) fn content(releases: &Releases, missing: &[String], fields: &Fields, 
     }
 }
 
-fn form(fields: &Fields) -> Markup {
+fn form(fields: &Fields) -> Html {
     let decision = fields.text("decision").unwrap_or_default();
     html! {
         form #filter .filter action="/releases" {
@@ -203,8 +203,8 @@ fn form(fields: &Fields) -> Markup {
 }
 
 /// Shows how many requests came from each zone or machine, with links to them.
-fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str) -> String) -> Markup {
-    let cells = |count: &ReleaseCount| -> [Markup; 3] {
+fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str) -> String) -> Html {
+    let cells = |count: &ReleaseCount| -> [Html; 3] {
         [
             html! {
                 a href=(filtered(&count.name)) title=(printable(&count.name)) {
@@ -256,7 +256,7 @@ fn row(line: &Line, context: &Context<'_>) -> [String; 13] {
     ]
 }
 
-fn cells(line: &Line, context: &Context<'_>) -> [Markup; 5] {
+fn cells(line: &Line, context: &Context<'_>) -> [Html; 5] {
     let Decided { agent, instance, zone, key, client, refusal, is_shared, .. } = &line.decided;
     let key = key.map(|key| (key.to_string(), key_path(context.state, &key)));
     let (word, tone) = decision(line);

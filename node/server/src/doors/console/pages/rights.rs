@@ -11,7 +11,7 @@ use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::doors::console::command::ShellCommand;
@@ -73,13 +73,7 @@ pub(super) fn rows(state: &TenantState) -> Vec<[String; 6]> {
     state.grants.iter().map(row).collect()
 }
 
-pub(super) fn content(
-    state: &TenantState,
-    operators: &Markup,
-    roles: &Rows<6>,
-    is_whole: bool,
-    now: WallTime,
-) -> Markup {
+pub(super) fn content(state: &TenantState, operators: &Html, roles: &Rows<6>, is_whole: bool, now: WallTime) -> Html {
     let cells = |[called, role, scope, id, until, sponsor]: &[String; 6]| {
         let until = time_in(until, now, moment);
         [short_name(called), name(role), short_name(scope), short_name(id), until, short_name(sponsor)]
@@ -101,7 +95,7 @@ pub(super) fn content(
 }
 
 /// Shows a tenant's admins or the mesh's operators.
-fn persons(noun: &str, admins: &BTreeMap<PrincipalId, Admin>, endorsements: u8) -> Markup {
+fn persons(noun: &str, admins: &BTreeMap<PrincipalId, Admin>, endorsements: u8) -> Html {
     let mut admins: Vec<&Admin> = admins.values().collect();
     admins.sort_by_cached_key(|admin| natural_key(admin.person.name.as_str()));
     let (needed, most) = (usize::from(endorsements).min(admins.len()), majority(admins.len()));
@@ -109,14 +103,14 @@ fn persons(noun: &str, admins: &BTreeMap<PrincipalId, Admin>, endorsements: u8) 
         let state = if *suspended { badge("suspended", Tone::Bad) } else { badge("active", Tone::Good) };
         [short_name(&person.name), state, short_name(&person.principal.to_string())]
     };
-    let rows: Vec<[Markup; 3]> = admins.into_iter().map(cells).collect();
+    let rows: Vec<[Html; 3]> = admins.into_iter().map(cells).collect();
     html! {
         p.summary { "A guarded change needs " (counted(needed, noun)) ". Adding or removing an " (noun) " needs " (most) "." }
         (table(&format!("{noun}s"), ["Name", "State", "Id"], &rows, &format!("There is no {noun}.")))
     }
 }
 
-fn policies(state: &TenantState, is_whole: bool) -> Markup {
+fn policies(state: &TenantState, is_whole: bool) -> Html {
     let scopes = state.policies.iter().filter(|(_, heads)| !heads.is_empty());
     let mut scopes: Vec<(String, &Vec<PolicyHead>)> =
         scopes.map(|(scope, heads)| (scope_path(state, scope), heads)).collect();
@@ -139,7 +133,7 @@ fn policies(state: &TenantState, is_whole: bool) -> Markup {
 }
 
 /// Shows one of the policies of a scope.
-fn policy(path: &str, head: &PolicyHead, of_scope: &[PolicyHead]) -> Markup {
+fn policy(path: &str, head: &PolicyHead, of_scope: &[PolicyHead]) -> Html {
     let is_in_conflict = PolicyHead::are_in_conflict(of_scope) && !head.waits;
     let number = of_scope.iter().filter(|head| !head.waits).count();
     html! {

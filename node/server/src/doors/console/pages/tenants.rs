@@ -2,7 +2,7 @@
 
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::TenantId;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Reply, Visit};
 use crate::doors::console::command::ShellCommand;
@@ -23,15 +23,15 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
 }
 
 /// Shows a page of tenants. `has_account` is true for people who signed in through an identity provider.
-pub(super) fn content(tenants: &TenantPage, present: &TenantId, has_account: bool) -> Markup {
-    let cells = |(id, called): &(TenantId, String)| -> [Markup; 2] {
+pub(super) fn content(tenants: &TenantPage, present: &TenantId, has_account: bool) -> Html {
+    let cells = |(id, called): &(TenantId, String)| -> [Html; 2] {
         let login = ShellCommand::new("console login").option("tenant", &id.to_string());
         [
             html! { (name(called)) small { "ten_" (id.short()) "…" } },
             html! { @if id == present { "This session shows it." } @else { (command(&login)) } },
         ]
     };
-    let rows: Vec<[Markup; 2]> = tenants.tenants.iter().map(cells).collect();
+    let rows: Vec<[Html; 2]> = tenants.tenants.iter().map(cells).collect();
     let next = tenants.next.map(|after| link("/tenants", &[("after", Some(after.to_string().as_str()))]));
     html! {
         p.intro { "On this node, you see something of these tenants:" }

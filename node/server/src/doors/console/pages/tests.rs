@@ -14,7 +14,7 @@ use keymesh_wire::entries::{Anomaly, AwaitedEntry, ClaimEntry, DenialStatus, Ins
 use keymesh_wire::ids::{KeyId, KeyringId, MeshId, StatementId, TenantId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::Millis;
-use maud::Markup;
+use maud::Html;
 
 use super::pending::ShortNames;
 use super::*;
@@ -35,7 +35,7 @@ pub(super) fn tenant() -> TenantState {
 }
 
 /// Returns a page as text, after a check that the wrong name did nothing.
-pub(super) fn harmless(content: Markup) -> String {
+pub(super) fn harmless(content: Html) -> String {
     let shown = content.into_string();
     assert!(!shown.contains("<script") && !shown.contains('\u{202e}'), "{shown}");
     assert!(shown.contains("&lt;script&gt;alert(1)&lt;/script&gt;"), "the name is missing: {shown}");
@@ -238,13 +238,7 @@ fn names_and_policies_stay_text_on_the_page_of_rights() {
     };
     let mut page_with = |second| {
         state.policies.insert(scope, vec![head(1, "one", false), second]);
-        harmless(rights::content(
-            &state,
-            &Markup::default(),
-            &rows(&rights::ROLES, "", rights::rows(&state)),
-            true,
-            NOW,
-        ))
+        harmless(rights::content(&state, &Html::default(), &rows(&rights::ROLES, "", rights::rows(&state)), true, NOW))
     };
     for equal_or_successor in [head(2, "one", false), head(2, "other", true)] {
         assert!(!page_with(equal_or_successor).contains(">conflict<"));

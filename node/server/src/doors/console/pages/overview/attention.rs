@@ -7,7 +7,7 @@ use keymesh_entries::paths::{keyring_path, scope_path};
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{KeyringId, NodeId};
 use keymesh_wire::printable::{list_words, shell_word};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Overview;
 use crate::doors::console::parts::{Tone, capitalised, message, span};
@@ -147,7 +147,7 @@ fn sign_ins(overview: &Overview<'_>) -> impl Iterator<Item = Item> {
     })
 }
 
-pub(super) fn list<'i>(overview: &Overview<'_>, id: &str, items: impl Iterator<Item = &'i Item>) -> Markup {
+pub(super) fn list<'i>(overview: &Overview<'_>, id: &str, items: impl Iterator<Item = &'i Item>) -> Html {
     let tone = |item: &Item| match item.severity {
         Severity::Critical => Tone::Bad,
         Severity::Warning => Tone::Warn,

@@ -3,13 +3,13 @@
 use keymesh_advisor::conditions::BackupProgress;
 use keymesh_advisor::conditions::list::MISSING_CIPHERTEXTS;
 use keymesh_advisor::words::awaited_backup;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Overview;
 use crate::doors::console::parts::{ago, message, name};
 
 /// Shows terms and descriptions for a list.
-pub(super) fn continuous(overview: &Overview<'_>, backups: &[BackupProgress]) -> Markup {
+pub(super) fn continuous(overview: &Overview<'_>, backups: &[BackupProgress]) -> Html {
     let node = name(&overview.name(&overview.status.node));
     let mut missing = overview.status.conditions.iter().filter(|one| one.code == MISSING_CIPHERTEXTS);
     let has_gaps = missing.any(|one| one.tenants.contains(&overview.state.tenant));

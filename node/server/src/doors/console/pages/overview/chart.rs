@@ -1,7 +1,7 @@
 //! A chart of the requests for keys in each hour of the last day.
 
 use keymesh_wire::time::WallTime;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::doors::console::parts::{gaps, number};
 use crate::node::audit_search::day::{Day, HOUR, HOURS};
@@ -14,7 +14,7 @@ const MIN_HEIGHT: f64 = 2.5;
 const LABEL_HOURS: usize = 4;
 
 /// Draws the chart. `missing` says whose requests are not in it.
-pub(super) fn chart(day: &Day, missing: &[String], now: WallTime) -> Markup {
+pub(super) fn chart(day: &Day, missing: &[String], now: WallTime) -> Html {
     let first = Day::first_hour(now);
     let of_hour = |number| day.hours.get(&number).map_or([0, 0], |hour| [hour.allowed.total(), hour.refused.total()]);
     let hours: Vec<(u64, [u64; 2])> = (first..first + HOURS).map(|number| (number % 24, of_hour(number))).collect();
@@ -51,7 +51,7 @@ pub(super) fn chart(day: &Day, missing: &[String], now: WallTime) -> Markup {
     }
 }
 
-fn bar(class: &str, x: usize, y: f64, height: f64) -> Markup {
+fn bar(class: &str, x: usize, y: f64, height: f64) -> Html {
     html! { rect class=(class) x=(x) width="8" y=(format!("{y:.1}")) height=(format!("{height:.1}")) {} }
 }
 

@@ -4,7 +4,7 @@ use keymesh_advisor::conditions::{CommitteeHealth, Surroundings, committees};
 use keymesh_advisor::words::short;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::count;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Overview;
 use super::verdict::Reserve;
@@ -14,7 +14,7 @@ use crate::doors::console::parts::{Tone, name, short_name};
 /// Maximum number of zones, and of nodes in each, that are drawn.
 const MAX_DRAWN: (usize, usize) = (12, 6);
 
-pub(super) fn mesh(overview: &Overview<'_>) -> Markup {
+pub(super) fn mesh(overview: &Overview<'_>) -> Html {
     let committees = committees(overview.state, &Surroundings { up: overview.up.clone(), ..Surroundings::default() });
     let mut zones: Vec<(&str, Vec<NodeId>)> = overview.zones().into_iter().collect();
     if zones.len() > MAX_DRAWN.0 {
@@ -35,7 +35,7 @@ pub(super) fn mesh(overview: &Overview<'_>) -> Markup {
 }
 
 /// Draws the parts of the root key that one committee holds.
-fn committee(committee: &CommitteeHealth, has_several_roots: bool, has_others: bool) -> Markup {
+fn committee(committee: &CommitteeHealth, has_several_roots: bool, has_others: bool) -> Html {
     let CommitteeHealth { root, number, custodians, able, threshold, .. } = committee;
     html! {
         div.committee {
@@ -51,7 +51,7 @@ fn committee(committee: &CommitteeHealth, has_several_roots: bool, has_others: b
     }
 }
 
-fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Markup {
+fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Html {
     let up = nodes.iter().filter(|node| overview.up.contains(node)).count();
     let mut drawn = nodes.to_vec();
     drawn.sort_by_key(|node| overview.up.contains(node));
@@ -71,7 +71,7 @@ fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Markup {
     }
 }
 
-fn node(overview: &Overview<'_>, id: &NodeId) -> Markup {
+fn node(overview: &Overview<'_>, id: &NodeId) -> Html {
     let is_up = overview.up.contains(id);
     let is_custodian = overview.state.kept_roots().any(|root| root.has_custodian(id));
     html! {

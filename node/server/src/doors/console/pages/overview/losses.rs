@@ -2,7 +2,7 @@
 
 use keymesh_advisor::conditions::Surroundings;
 use keymesh_advisor::survival::{self, CANNOT_KNOW, Observations, Reserves, Row, Survives};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Overview;
 use crate::doors::console::parts::{Tone, badge, capitalised, message, name, table};
@@ -10,7 +10,7 @@ use crate::node::Node;
 use crate::node::conditions::surroundings;
 
 /// Shows the table to visitors who see the whole tenant. The others see neither its admins nor its holders.
-pub(super) fn section(overview: &Overview<'_>, node: &Node) -> Markup {
+pub(super) fn section(overview: &Overview<'_>, node: &Node) -> Html {
     if !overview.is_whole {
         return html! {};
     }
@@ -19,7 +19,7 @@ pub(super) fn section(overview: &Overview<'_>, node: &Node) -> Markup {
     let mesh = node.mesh_state.load().as_deref().map(|mesh| Reserves::of(mesh, &around));
     let tenant = Reserves::of_tenant(overview.state, &Surroundings { up: overview.up.clone(), ..around });
     let rows: Vec<Row> = mesh.iter().chain([&tenant]).flat_map(|reserves| reserves.rows(&seen)).collect();
-    let cells: Vec<[Markup; 3]> = survival::table(&rows).iter().map(cells).collect();
+    let cells: Vec<[Html; 3]> = survival::table(&rows).iter().map(cells).collect();
     html! {
         h2 { "Losses that the mesh survives" }
         (table("losses", ["Loss of one", "Survived", "Reason"], &cells, ""))
@@ -30,7 +30,7 @@ pub(super) fn section(overview: &Overview<'_>, node: &Node) -> Markup {
     }
 }
 
-fn cells(row: &Row) -> [Markup; 3] {
+fn cells(row: &Row) -> [Html; 3] {
     let tone = match row.survives {
         Survives::Yes => Tone::Good,
         Survives::Unknown => Tone::Quiet,
