@@ -10,7 +10,7 @@
 
 pub(crate) mod load;
 mod rusty_vault;
-mod server;
+pub(crate) mod server;
 mod transit;
 mod vault;
 

@@ -45,8 +45,7 @@ impl PyKmip {
         let policies = dir.join("policies");
         fs::create_dir_all(&policies).map_err(BenchError::io("make", &policies))?;
         let [address] = local_addresses()?;
-        let made = rcgen::generate_simple_self_signed([address.ip().to_string()]);
-        let made = made.map_err(|_| BenchError::Unexpected("cannot create a certificate for PyKMIP"))?;
+        let made = crate::peers::server::certificate_for(address)?;
         let config = format!(
             "[server]\nhostname={ip}\nport={port}\ncertificate_path={dir}/cert.pem\nkey_path={dir}/key.pem\n\
              ca_path={client}\nauth_suite=TLS1.2\npolicy_path={dir}/policies\nenable_tls_client_auth=True\n\

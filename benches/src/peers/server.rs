@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use keymesh_client::http::{self, Answer, Request};
 use keymesh_testnet::ports;
 use keymesh_testnet::process::Process;
+use rcgen::{CertificateParams, CertifiedKey, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -156,10 +157,18 @@ pub(super) fn free_address() -> Result<SocketAddr, BenchError> {
     Ok(ports::address(Ipv4Addr::LOCALHOST)?)
 }
 
+/// Creates a certificate on P-256. rcgen's default, P-384, would slow down the peer's handshakes.
+pub(crate) fn certificate_for(address: SocketAddr) -> Result<CertifiedKey<KeyPair>, BenchError> {
+    let made = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).and_then(|signing_key| {
+        let cert = CertificateParams::new([address.ip().to_string()])?.self_signed(&signing_key)?;
+        Ok(CertifiedKey { cert, signing_key })
+    });
+    made.map_err(|_| BenchError::Unexpected("cannot create a certificate for the other key manager"))
+}
+
 /// Writes certificate, key and configuration, and returns the certificate.
 fn set_up(dir: &Path, address: SocketAddr, settings: &str) -> Result<CertificateDer<'static>, BenchError> {
-    let made = rcgen::generate_simple_self_signed([address.ip().to_string()]);
-    let made = made.map_err(|_| BenchError::Unexpected("cannot create a certificate for the other key manager"))?;
+    let made = certificate_for(address)?;
     let config = format!(
         r#"{settings}
 listener "tcp" {{

@@ -38,10 +38,10 @@ case " $* " in
 esac
 END
     chmod 755 "$RUSTC_WRAPPER"
-    find "$1/debug/deps" -samefile "$1/debug/keymesh-agent" -delete
+    find "$1/debug/build/keymesh-agent" -samefile "$1/debug/keymesh-agent" -delete
     cargo build --quiet --bin keymesh-agent -p keymesh-agent -p keymesh-testnet --target-dir "$1" --profile "$2"
     # Let the next build link the agent again, because a static one ignores the shifted clocks of tests.
-    find "$1/debug/deps" -samefile "$1/debug/keymesh-agent" -delete
+    find "$1/debug/build/keymesh-agent" -samefile "$1/debug/keymesh-agent" -delete
 "#;
 
 /// A program that has a package.

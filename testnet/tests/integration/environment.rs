@@ -33,13 +33,13 @@ fn without_root_packages_are_unpacked_and_only_then_tests_are_left_out() {
         printf 'Package: example\nVersion: 1\nArchitecture: all\n' > package/DEBIAN/control
         dpkg-deb --build package example.deb >&2
         program bin/apt-get "cp '$PWD/example.deb' apt/archives"
-        program 'a target/deps/integration-1' "'$0/unpack' example && keymesh-example \"\$@\""
-        program deps/integration-1 'echo "root: $*"'
+        program 'a target/build/keymesh/1/out/integration-1' "'$0/unpack' example && keymesh-example \"\$@\""
+        program build/keymesh/1/out/integration-1 'echo "root: $*"'
         export PATH="$PWD/bin:$PATH" CARGO_PKG_NAME=keymesh
         program bin/id 'echo 1000'
-        "$0/runner" 'a target/deps/integration-1' filter
+        "$0/runner" 'a target/build/keymesh/1/out/integration-1' filter
         program bin/id 'echo 0'
-        "$0/runner" deps/integration-1 filter
+        "$0/runner" build/keymesh/1/out/integration-1 filter
     "#;
     let folder = tempfile::tempdir().expect("a directory");
     let scripts = concat!(env!("CARGO_MANIFEST_DIR"), "/../.ci");

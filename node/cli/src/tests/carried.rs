@@ -181,5 +181,6 @@ fn keys_and_certificates() {
 
     let made = rcgen::generate_simple_self_signed(["a.example".to_owned()]).expect("a certificate");
     check(&made.cert.pem(), |path| certificates::read(&fs::read(path).expect("a file")));
-    check(&made.signing_key.public_key_pem(), |path| hardware_key::read(path).map(|key| key.to_bytes()));
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
+    check(&key.public_key_pem(), |path| hardware_key::read(path).map(|key| key.to_bytes()));
 }
