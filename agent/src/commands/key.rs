@@ -273,10 +273,11 @@ pub(super) fn get_opening(
 /// Gets the version that a service has used before, unless the user selects another one. A first version is recorded before its use.
 fn read_kept(settings: &mut Settings, key: KeyId, service: &ServiceKey) -> Result<CheckedKey<Reading>, Failure> {
     let ServiceKey { wanted, newest } = service;
-    if *newest || wanted.key_version.is_some() {
-        return read(settings, key, wanted, Some(NewUse::Service));
-    }
     let kept = KeptVersion::of(&settings.identity_path(), key);
+    if *newest || wanted.key_version.is_some() {
+        let is_kept = !newest && kept.read().is_ok_and(|kept| kept == wanted.key_version);
+        return read(settings, key, wanted, (!is_kept).then_some(NewUse::Service));
+    }
     let Some(version) = kept.read()? else {
         let got = read(settings, key, wanted, Some(NewUse::Service))?;
         return kept.write(got.version()).map(|()| got);

@@ -277,8 +277,14 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
     let Some((keyring, now, is_of_client)) = known else { unreachable!("a key that was found is there") };
     // Nodes on one side of a partition may lack the restriction. A new statement reaches them, or names them.
     let is_about_key = |body: &Body| matches!(body, Body::SetKeyState(change) if change.key == id);
-    let is_somewhere_missing =
-        |held: &FetchedDocument| held.not_everywhere().any(|one| one.body().is_some_and(is_about_key));
+    let is_somewhere_missing = |held: &FetchedDocument| {
+        // Only a block shows that nodes have it which do not answer now.
+        let mut all = held.document.graph().entries().iter().enumerate();
+        held.not_everywhere().any(|one| one.body().is_some_and(is_about_key))
+            || all.any(|(index, one)| {
+                one.statement.body().is_some_and(is_about_key) && !held.document.blocks().is_final(index)
+            })
+    };
     // A waiting proposal may take back the earlier restriction, but cannot name a new one.
     let may_be_lifted = ["lift", "undo-deactivations"].iter().any(|kind| changes.held.has_pending(kind));
     let is_needed =

@@ -31,9 +31,10 @@ use crate::session::connect::{self, NodeSelection};
 use crate::session::env::{Door, Env};
 use crate::session::final_rights::settled_document;
 use crate::session::names::{self, principal_names};
+use crate::session::node_levels::node_levels;
 use crate::session::{author, partial_tenant, tenant_lookup};
 use crate::text::Render;
-use crate::text::format::count;
+use crate::text::format::{count, list_words};
 use crate::text::natural_order::natural_key;
 use crate::text::view::View;
 
@@ -237,6 +238,14 @@ pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, 
     let warning = Admins::new(admins.len(), Role::Admin).warning();
     let known = env.mesh_document()?;
     let placed = placements(known.mesh(), &create)?;
+    let levels = node_levels(env);
+    let old = placed.iter().filter(|(card, _)| levels.get(&card.node).is_some_and(|level| *level < LEVEL));
+    let old: Vec<String> = old.map(|(card, _)| card.name.clone()).collect();
+    if !old.is_empty() {
+        let what =
+            format!("a new tenant has the newest rules, which the software of {} does not know", list_words(&old));
+        return Err(AdminError::new(ErrorKind::Refused, what).hint("first upgrade these nodes"));
+    }
     let genesis = TenantGenesis {
         mesh,
         name: create.name.clone(),

@@ -361,7 +361,7 @@ pub struct TenantState {
     pub restored: Option<Restored>,
     /// The statement of that restore.
     #[serde(skip)]
-    last_restore: Option<StatementId>,
+    pub last_restore: Option<StatementId>,
     #[serde(skip)]
     indexes: Indexes,
     /// What a lessee must know before it uses a lease from this node.

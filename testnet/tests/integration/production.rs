@@ -53,7 +53,7 @@ keymesh tenant post-quantum --json | grep '"protects": *"all"'
 fails_with 'wrote to .*bucket-2' keymesh backup merge bucket-1 --holder safe.holder-key --offline --out merged.backup
 restore() { keymesh backup restore "$@" --holder safe.holder-key --dir r1 --name r1 --zone aws/a --mesh-listen 10.0.0.9:1 --door-listen 10.0.0.9:2; }
 fails_with "add --lost $PWD/bucket-2" restore merged.backup
-fails_with 'add --lost all' restore ./*-20*.backup
+fails_with 'add --lost all' restore ./20*.backup
 restore merged.backup --lost $PWD/bucket-2
 keymesh backup merge bucket-2 --holder safe.holder-key --offline --alone --out alone.backup &> alone
 if grep 'no source has' alone; then exit 1; fi
@@ -73,8 +73,8 @@ agent() { command keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7
 key=$(cryptsetup luksDump --dump-json-metadata web-1/data.img | grep -om 1 'key_[0-9a-f]\{64\}')
 for bucket in bucket-1 bucket-2; do mv $bucket $bucket.away; touch $bucket; done
 for node in aws-1 gcp-1 azure-1; do kill -9 $(cat $node.pid); wait $(cat $node.pid) || true; keymesh run --config $node/node.toml 2> $node.log & done
-agent --wait 120 key get $key --reveal > /dev/null
-fails_with 'cannot write its own.*keymesh backup waive' agent --wait 2 join web.join --disk web-1/second.img
+agent --wait=120 key get $key --reveal > /dev/null
+fails_with 'cannot write its own.*keymesh backup waive' agent --wait=2 join web.join --disk web-1/second.img
 [ "$(keymesh key list --json | grep -c '\.data-2')" = 0 ]
 "#;
 

@@ -271,7 +271,7 @@ fn the_advice_for_a_lost_new_root_leads_to_its_confirmed_loss() {
         keymesh keyring create fast --class leased
         first=$(keymesh root status --json | grep -om 1 'root_[0-9a-f]*')
         keymesh root replace --to '2 of n1 n2 n3' --yes
-        keymesh root holders dan.holder eve.holder --threshold 2 --root $first; keymesh root drill --root $first
+        keymesh root holders dan.holder eve.holder --threshold 2 --root $first; keymesh root drill
         keymesh machine add db-1 --key default/fast/late
         keymesh backup create night.backup --to safe.holder; crash n1 n2 n3; mkdir continuous"#;
     const ADVICE: &str = r#"

@@ -47,7 +47,7 @@ pub fn ensure_read(unread: Option<&[String]>, is_backup_required: bool, lost: &[
 /// Says that a place was not read, and what to do.
 pub(super) fn describe(place: &str) -> String {
     let lacking = match place {
-        ALL => "no continuous backup was read, although keys wait for one".to_owned(),
+        ALL => "no list of destinations was read, although keys wait for a continuous backup".to_owned(),
         LATER => "no source knows the nodes in the context, so the backup of a later restore may be missing".to_owned(),
         place => format!("no source has all backups that nodes wrote to {place}"),
     };

@@ -2,13 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::words::{PRICE_OF_NO_BACKUP, required_backup};
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::body::{BackupRequirement, Body};
 use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::time::Millis;
+use keymesh_wire::time::WallTime;
 use serde_json::json;
 
 use super::create::recipients;
@@ -53,13 +56,15 @@ pub fn waive(env: &Env, lasts: Option<Millis>) -> Result<Plan, AdminError> {
             .hint("pass another time with --for"));
     }
     // The statement has to build on all earlier waivers.
-    let part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
+    let fetched = connect::tenant_document(env, None, NodeSelection::All)?;
+    let end = |lasts, now| proposed_end(&fetched.held.document, lasts, now).unwrap_or(now.plus(lasts));
+    let until = lasts.map(|lasts| clock::now(env).map(|now| end(lasts, now))).transpose()?;
+    let part = PartialTenant::of_document(fetched);
     level_gate::ensure_rule(part.tenant(), Rule::KEYS_WAIT_FOR_BACKUPS)
         .map_err(|error| error.hint("until then, `keymesh backup require --off` ends the wait"))?;
     if lasts.is_some() && excerpts::whole(part.tenant())?.is_disposable {
         return Err(AdminError::usage("the tenant is disposable, so its keys wait for no backup"));
     }
-    let until = lasts.map(|lasts| clock::now(env).map(|now| now.plus(lasts))).transpose()?;
     let mut changes = ChangeSet::on_part(env, part)?;
     changes.add(env, &Body::WaiveBackup(until))?;
     let impact =
@@ -72,6 +77,16 @@ pub fn waive(env: &Env, lasts: Option<Millis>) -> Result<Plan, AdminError> {
         };
         sent.outcome(what).facts(json!({ "until": until }))
     }))
+}
+
+/// Returns the end of a waiting waiver of this length, so that a colleague's equal command endorses it.
+fn proposed_end(document: &Document, lasts: Millis, now: WallTime) -> Option<WallTime> {
+    Proposal::all(document).find_map(|one| match one.statement.body()? {
+        Body::WaiveBackup(Some(until)) if until.distance(one.statement.time().plus(lasts)) < Millis::seconds(60) => {
+            (now < *until).then_some(*until)
+        }
+        _ => None,
+    })
 }
 
 /// Returns the backup that the custodians of a root write to one of these cards, in the order of the cards. Operators choose the

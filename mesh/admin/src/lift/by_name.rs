@@ -99,6 +99,10 @@ fn restricted(tenant: &TenantState, text: &str) -> Result<Vec<Restriction>, Admi
     match names::key(tenant, text).map(|id| (tenant.keys.get(&id).map(|key| key.state), id.to_string())) {
         Ok((Some(KeyState::Suspended), id)) => found.push(Restriction { kind: Kind::Suspension, id }),
         Ok((Some(KeyState::Destroyed), id)) => found.push(Restriction { kind: Kind::Destruction, id }),
+        // A machine's key often has its name.
+        Ok((Some(KeyState::Deactivated | KeyState::Compromised), id)) if found.is_empty() => {
+            found.push(Restriction { kind: Kind::Suspension, id });
+        }
         Err(error) if error.kind == ErrorKind::Ambiguous => return Err(error),
         Ok(_) | Err(_) => {}
     }

@@ -12,10 +12,12 @@ use keymesh_client::error::ClientError;
 use keymesh_wire::backup::confirmation::{BackupConfirmed, ConfirmBackup, PATH};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, KeyringId, NodeId, VersionId};
+use keymesh_wire::reason::Reason;
 use tokio::sync::Semaphore;
 
 use super::connections::Connections;
 use super::custodians::Keyring;
+use super::error::RequestError;
 use super::objects::TIMEOUT;
 use super::requests::WantedVersion;
 use super::submissions::unknown;
@@ -37,6 +39,29 @@ pub(crate) struct Backups {
     turns: Semaphore,
     ready: Mutex<BTreeMap<KeyringId, (Instant, BackupConfirmed)>>,
     confirmed: Mutex<BTreeSet<(KeyId, VersionId)>>,
+    /// The objects whose creation has failed only for lack of a backup.
+    unsaved: Mutex<BTreeSet<KeyId>>,
+}
+
+/// What the custodians say about a new use of a version.
+#[derive(Debug)]
+pub(crate) enum Backing {
+    Confirmed,
+    /// The tenant is disposable, or has a waiver. That can end before the version is in a backup.
+    NotRequired,
+    /// Too many custodians lack it in their backups. The error has their reasons.
+    Lacking(ServiceError),
+}
+
+impl Backing {
+    /// Returns true if the version is confirmed, and an error if it may not be used.
+    pub fn permit(self) -> Result<bool, ServiceError> {
+        match self {
+            Self::Confirmed => Ok(true),
+            Self::NotRequired => Ok(false),
+            Self::Lacking(error) => Err(error),
+        }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -45,7 +70,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Backups {
     pub fn new(connections: Connections) -> Self {
-        Self { connections, turns: Semaphore::new(MAX_QUESTIONS), ready: Mutex::default(), confirmed: Mutex::default() }
+        let (ready, confirmed, unsaved) = Default::default();
+        Self { connections, turns: Semaphore::new(MAX_QUESTIONS), ready, confirmed, unsaved }
     }
 
     /// Refuses a write that no backup would take, before it is signed. Pass the result to [`Backups::after_write`].
@@ -58,7 +84,8 @@ impl Backups {
             return Ok(answer);
         }
         let asked = Instant::now();
-        let answer = self.ask(&keyring.root.quorums, ConfirmBackup::Readiness { keyring: keyring.id }).await?;
+        let backing = self.ask(&keyring.root.quorums, ConfirmBackup::Readiness { keyring: keyring.id }).await?;
+        let answer = BackupConfirmed { is_required: backing.permit()? };
         lock(&self.ready).insert(keyring.id, (asked, answer));
         Ok(answer)
     }
@@ -79,7 +106,9 @@ impl Backups {
         let mut last = ServiceError::Unavailable("the key is in no backup yet".to_owned());
         let repeat = async {
             let mut pause = FIRST_RETRY_DELAY;
-            while let Err(error) = self.ask(&keyring.root.quorums, ConfirmBackup::Write { key, version }).await {
+            while let Err(error) =
+                self.ask(&keyring.root.quorums, ConfirmBackup::Write { key, version }).await.and_then(Backing::permit)
+            {
                 last = error;
                 tokio::time::sleep(pause).await;
                 pause *= 2;
@@ -88,27 +117,50 @@ impl Backups {
         tokio::time::timeout(WRITE_TIMEOUT, repeat).await.map_err(|_| unknown(last))
     }
 
-    /// Checks that new data may depend on a version.
+    /// Notes whether a new object has reached the backup. A client that creates a key unless it exists must not get an unsaved one.
+    pub fn note_creation(&self, key: KeyId, is_saved: bool) {
+        let mut unsaved = lock(&self.unsaved);
+        if is_saved {
+            unsaved.remove(&key);
+        } else if unsaved.insert(key) && unsaved.len() > MAX_VERSIONS {
+            unsaved.pop_first();
+        }
+    }
+
+    /// Refuses to read an object whose creation has failed, until it is in the backup after all.
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
-    pub async fn before_use(&self, wanted: &WantedVersion) -> Result<(), ServiceError> {
+    pub async fn before_read(&self, wanted: &WantedVersion) -> Result<(), ServiceError> {
+        if lock(&self.unsaved).contains(&wanted.key) {
+            self.backing(wanted).await?.permit()?;
+            self.note_creation(wanted.key, true);
+        }
+        Ok(())
+    }
+
+    /// Asks whether new data may depend on a version.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unavailable`] if too few custodians answer; [`ServiceError::Refused`].
+    pub async fn backing(&self, wanted: &WantedVersion) -> Result<Backing, ServiceError> {
         let (key, version) = (wanted.key, wanted.version);
         if lock(&self.confirmed).contains(&(key, version)) {
-            return Ok(());
+            return Ok(Backing::Confirmed);
         }
-        if self.ask(&wanted.root.quorums, ConfirmBackup::Version { key, version }).await?.is_required {
+        let backing = self.ask(&wanted.root.quorums, ConfirmBackup::Version { key, version }).await?;
+        if matches!(backing, Backing::Confirmed) {
             let mut confirmed = lock(&self.confirmed);
             if confirmed.len() >= MAX_VERSIONS {
                 confirmed.clear();
             }
             confirmed.insert((key, version));
         }
-        Ok(())
+        Ok(backing)
     }
 
     /// Needs as many custodians as open the root. After a write, one of them also has to be among those that stored all of it.
-    async fn ask(&self, quorums: &RootQuorums, question: ConfirmBackup) -> Result<BackupConfirmed, ServiceError> {
+    async fn ask(&self, quorums: &RootQuorums, question: ConfirmBackup) -> Result<Backing, ServiceError> {
         let turn = tokio::time::timeout(TIMEOUT, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| ServiceError::Unavailable("too many writes wait for a backup; retry".into()))?;
         let is_write = matches!(question, ConfirmBackup::Write { .. });
@@ -119,10 +171,14 @@ impl Backups {
             answer => answer,
         };
         let answers = self.connections.gather(quorums.members(), TIMEOUT, enough, ask).await;
-        match enough(&answers.nodes()) {
-            true => Ok(BackupConfirmed { is_required: answers.shown.values().any(|answer| answer.is_required) }),
-            false => Err(answers.error(&quorums.members(), enough)),
+        if enough(&answers.nodes()) {
+            let is_required = answers.shown.values().any(|answer| answer.is_required);
+            return Ok(if is_required { Backing::Confirmed } else { Backing::NotRequired });
         }
+        let waits = |node: &NodeId| matches!(answers.failed.get(node), Some(RequestError::Node(error)) if error.cause() == Some(Reason::AwaitsBackup));
+        let (error, mut others) = (answers.error(&quorums.members(), enough), quorums.members());
+        others.retain(|node| !waits(node));
+        if enough(&others) { Err(error) } else { Ok(Backing::Lacking(error)) }
     }
 }
 

@@ -3,8 +3,9 @@
 //! Guarantee: it only advances. A gateway that starts without a connection, or reads from nodes that are behind, continues
 //! with the version that it used last. Kubernetes would otherwise encrypt everything again.
 //!
-//! There are two exceptions. One is a version whose author lost the right to create it: a thief could have dated it far ahead,
-//! and no later version would then replace it. The other is a version that no custodian has any more, as after a restore.
+//! There are three exceptions. One is a version whose author lost the right to create it: a thief could have dated it far ahead,
+//! and no later version would then replace it. Another is a version that no custodian has any more, as after a restore. The third is
+//! a *provisional* one, which needed no backup at first, and lacks one now.
 //!
 //! A quorum without the version proves nothing, because a node that was rolled back and one that is behind could form
 //! one.
@@ -23,17 +24,22 @@ use super::survey::SurveyedVersion;
 
 const HEADER: &str =
     "# The versions that encrypt new data. Written by keymesh-gateway. Without this file, they could revert.";
+/// The start of a line that names a key with a provisional version.
+const PROVISIONAL: &str = "# provisional ";
 /// Maximum size of the file.
 const MAX_BYTES: u64 = 64 * 1024 * 1024;
 
 /// The position of a version among the versions of its key: time, height and id.
 type Position = (WallTime, u64, VersionId);
 
+/// The position of each present version, and whether it is provisional.
+type Known = BTreeMap<KeyId, (Position, bool)>;
+
 /// The present versions.
 #[derive(Debug)]
 pub(crate) struct CurrentVersions {
     path: PathBuf,
-    known: Mutex<BTreeMap<KeyId, Position>>,
+    known: Mutex<Known>,
 }
 
 impl CurrentVersions {
@@ -49,28 +55,36 @@ impl CurrentVersions {
             Err(error) => return Err(error),
         };
         let lines = text.lines().filter(|line| !line.starts_with('#'));
-        let known: Option<_> = lines.map(parse).collect();
+        let provisional = text.lines().filter_map(|line| KeyId::from_text(line.strip_prefix(PROVISIONAL)?).ok());
+        let provisional: BTreeSet<KeyId> = provisional.collect();
+        let marked = |(key, position)| (key, (position, provisional.contains(&key)));
+        let known: Option<_> = lines.map(|line| parse(line).map(marked)).collect();
         Ok(Self { path, known: Mutex::new(known.ok_or_else(damaged)?) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<KeyId, Position>> {
+    fn lock(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the version of a key that encrypts new data.
     pub fn get(&self, key: &KeyId) -> Option<VersionId> {
-        self.lock().get(key).map(|(.., version)| *version)
+        self.lock().get(key).map(|((.., version), _)| *version)
+    }
+
+    /// Returns true if no backup is known to have the present version of a key.
+    pub(crate) fn is_provisional(&self, key: &KeyId) -> bool {
+        self.lock().get(key).is_some_and(|(_, is_provisional)| *is_provisional)
     }
 
     /// Returns true if a version is newer than the present one.
     pub(crate) fn is_newer(&self, key: &KeyId, version: &SurveyedVersion) -> bool {
-        self.lock().get(key).is_none_or(|known| *known < position(version))
+        self.lock().get(key).is_none_or(|(known, _)| *known < position(version))
     }
 
     /// Forgets the present version of a key if it is one of these.
     pub(crate) fn leave(&self, key: &KeyId, ended: &BTreeSet<VersionId>) {
         let mut known = self.lock();
-        if known.get(key).is_some_and(|(.., version)| ended.contains(version)) {
+        if known.get(key).is_some_and(|((.., version), _)| ended.contains(version)) {
             known.remove(key);
         }
     }
@@ -80,18 +94,28 @@ impl CurrentVersions {
     /// # Errors
     /// If the file cannot be written. The present version then stays.
     pub(crate) fn advance(&self, key: KeyId, version: &SurveyedVersion) -> io::Result<()> {
+        self.advance_as(key, version, false)
+    }
+
+    /// Like [`CurrentVersions::advance`]. It also confirms a provisional version.
+    pub(crate) fn advance_as(&self, key: KeyId, version: &SurveyedVersion, is_provisional: bool) -> io::Result<()> {
         let mut known = self.lock();
         let next = position(version);
-        if known.get(&key).is_some_and(|present| *present >= next) {
+        if known
+            .get(&key)
+            .is_some_and(|(present, was_provisional)| (*present, !was_provisional) >= (next, !is_provisional))
+        {
             return Ok(());
         }
         let mut changed = known.clone();
-        changed.insert(key, next);
-        let lines = changed.iter().map(|(key, (time, height, version))| match *height {
+        changed.insert(key, (next, is_provisional));
+        let lines = changed.iter().map(|(key, ((time, height, version), _))| match *height {
             0 => format!("{key} {version} {}\n", time.0),
             height => format!("{key} {version} {} {height}\n", time.0),
         });
-        let text: String = std::iter::once(format!("{HEADER}\n")).chain(lines).collect();
+        let provisional = changed.iter().filter(|(_, (_, is_provisional))| *is_provisional);
+        let marks = provisional.map(|(key, _)| format!("{PROVISIONAL}{key}\n"));
+        let text: String = std::iter::once(format!("{HEADER}\n")).chain(lines).chain(marks).collect();
         let (draft, mut file) = AtomicFile::create(&self.path)?;
         file.write_all(text.as_bytes())?;
         draft.replace()?;
@@ -133,6 +157,16 @@ mod tests {
             root: None,
             capsule: keymesh_wire::ids::BlobHash::from_bytes([0; 32]),
             is_generated: true,
+        }
+    }
+
+    #[test]
+    fn a_version_stays_provisional_until_it_is_confirmed() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let open = || CurrentVersions::open(folder.path().join("versions")).expect("readable");
+        for (given, kept) in [(true, true), (false, false), (true, false)] {
+            open().advance_as(KEY, &version(5, 1), given).expect("written");
+            assert_eq!(open().is_provisional(&KEY), kept);
         }
     }
 

@@ -1,19 +1,23 @@
 //! Encrypts and decrypts data under the keys of clients.
 //!
 //! Encrypting needs no custodian once this gateway has the version's value. A new version of a key is used only after it
-//! has been in a backup, and the custodians have decrypted something with it. The gateway returns to an earlier one only if the mesh has lost it.
+//! has been in a backup, and the custodians have decrypted something with it. The gateway returns to an earlier one only if the mesh has
+//! lost it, or if a waiver has ended before it reached the backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use keymesh_client::system::{random_bytes, randomness};
+use keymesh_wire::backup::confirmation::BackupConfirmed;
 use keymesh_wire::body::{ClientOperation, KeyState};
 use keymesh_wire::gateway::MAX_ITEMS;
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::secret::{Secret32, SecretBytes};
+use tokio::sync::watch;
 
+use super::backups::Backing;
 use super::current::CurrentVersions;
 use super::custodians::Keyring;
 use super::objects::Objects;
@@ -25,6 +29,10 @@ use crate::service::{Caller, Encrypted, Item, ServiceError};
 
 /// Time after which a gateway looks for a newer version of a key.
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// Time without a look after which the present version may have ended. Requests then wait for the next look.
+const STALE: Duration = Duration::from_secs(60);
+/// Maximum time of that wait, because encryption has to continue in an outage.
+const STALE_WAIT: Duration = Duration::from_secs(1);
 /// The number of a key's newest versions among which a gateway looks for one that is in a backup.
 const MAX_TRIED_VERSIONS: usize = 4;
 
@@ -34,8 +42,15 @@ pub(crate) struct Encryption {
     pub objects: Arc<Objects>,
     current: Arc<CurrentVersions>,
     unsealing: SharedUnsealing,
-    /// When newer versions were last looked for.
-    checked: Mutex<BTreeMap<KeyId, Instant>>,
+    checked: Mutex<BTreeMap<KeyId, Check>>,
+}
+
+/// The last look for a newer version of a key.
+#[derive(Debug, Clone)]
+struct Check {
+    started: Instant,
+    /// If requests wait for it, a channel that closes at its end.
+    awaited: Option<watch::Receiver<()>>,
 }
 
 impl Encryption {
@@ -44,7 +59,7 @@ impl Encryption {
         Self { objects, current, unsealing, checked: Mutex::default() }
     }
 
-    /// Returns the version that encrypts new data. If one is known, it does not wait for the mesh.
+    /// Returns the version that encrypts new data. If one is known, it waits for the mesh only briefly, and only after a pause.
     ///
     /// # Errors
     /// [`ServiceError::NotActive`]; for a key that this gateway has never used, also those of [`Objects::get`].
@@ -55,15 +70,12 @@ impl Encryption {
             // It may be active again.
             self.advance(caller, key).await?;
         }
+        if self.current.get(&key).is_some()
+            && let Check { started, awaited: Some(mut end) } = self.check(caller, key)
+        {
+            let _ = tokio::time::timeout_at((started + STALE_WAIT).into(), end.changed()).await;
+        }
         if let Some(version) = self.current.get(&key) {
-            if self.is_due(key) {
-                let (encryption, caller) = (self.clone(), caller.clone());
-                tokio::spawn(async move {
-                    if let Err(error) = encryption.advance(&caller, key).await {
-                        tracing::debug!(%key, %error, "cannot look for a newer version");
-                    }
-                });
-            }
             return Ok(version);
         }
         self.advance(caller, key).await?;
@@ -87,13 +99,23 @@ impl Encryption {
         }
     }
 
-    fn is_due(&self, key: KeyId) -> bool {
+    /// Returns the last look at a key, after starting one if that is due.
+    fn check(self: &Arc<Self>, caller: &Caller, key: KeyId) -> Check {
         let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = checked.get(&key).is_none_or(|at| at.elapsed() >= CHECK_INTERVAL);
-        if is_due {
-            checked.insert(key, Instant::now());
-        }
-        is_due
+        let age = match checked.get(&key) {
+            Some(last) if last.started.elapsed() < CHECK_INTERVAL => return last.clone(),
+            last => last.map_or(STALE, |last| last.started.elapsed()),
+        };
+        let ((running, end), encryption, caller) = (watch::channel(()), self.clone(), caller.clone());
+        tokio::spawn(async move {
+            if let Err(error) = encryption.advance(&caller, key).await {
+                tracing::debug!(%key, %error, "cannot look for a newer version");
+            }
+            drop(running);
+        });
+        let check = Check { started: Instant::now(), awaited: (age >= STALE).then_some(end) };
+        checked.insert(key, check.clone());
+        check
     }
 
     /// Notes that this gateway has added a version, with this value. If the key encrypts data, this version does so from now
@@ -108,13 +130,14 @@ impl Encryption {
         key: KeyId,
         version: SurveyedVersion,
         value: &SecretBytes,
+        before: BackupConfirmed,
     ) -> Result<(), ServiceError> {
         if self.current.get(&key).is_none() || value.len() != Secret32::LEN {
             return Ok(());
         }
         let wanted = self.objects.wanted(keyring, key, &version).await?;
         self.objects.values.keep(caller, &wanted, value)?;
-        self.switch(key, version).await
+        self.switch(key, version, before.is_required).await
     }
 
     /// Reads a key, and changes to its newest version if that works. Does not use a version that a gateway is just adding,
@@ -127,6 +150,11 @@ impl Encryption {
         }
         let newest = stored.newest_settled();
         self.current.leave(&key, &stored.late);
+        if self.current.is_provisional(&key)
+            && let Some(present) = self.current.get(&key).and_then(|present| stored.version(Some(present)))
+        {
+            self.review(&keyring, key, present).await?;
+        }
         if !self.current.is_newer(&key, &newest) {
             match self.current.get(&key).filter(|present| stored.version(Some(*present)).is_none()) {
                 Some(missing) => self.leave_if_lost(&keyring, key, missing).await?,
@@ -140,15 +168,25 @@ impl Encryption {
         let mut failure = ServiceError::NotFound;
         for version in [&newest].into_iter().chain(earlier).take(MAX_TRIED_VERSIONS) {
             let wanted = self.objects.wanted(&keyring, key, version).await?;
-            match self.objects.backups.before_use(&wanted).await {
-                Ok(()) => {
+            match self.objects.backups.backing(&wanted).await.and_then(Backing::permit) {
+                Ok(is_confirmed) => {
                     self.try_out(caller, &wanted).await?;
-                    return self.switch(key, *version).await;
+                    return self.switch(key, *version, is_confirmed).await;
                 }
                 Err(error) => failure = error,
             }
         }
         Err(failure)
+    }
+
+    /// Confirms a provisional version, or forgets it if it lacks a backup that is now required.
+    async fn review(&self, keyring: &Keyring, key: KeyId, present: SurveyedVersion) -> Result<(), ServiceError> {
+        match self.objects.backups.backing(&self.objects.wanted(keyring, key, &present).await?).await? {
+            Backing::Confirmed => self.switch(key, present, true).await?,
+            Backing::NotRequired => {}
+            Backing::Lacking(_) => self.current.leave(&key, &BTreeSet::from([present.version])),
+        }
+        Ok(())
     }
 
     /// Forgets the present version of a key, which a survey did not show, if no custodian has it.
@@ -182,15 +220,15 @@ impl Encryption {
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`] if it cannot be stored.
-    async fn switch(&self, key: KeyId, version: SurveyedVersion) -> Result<(), ServiceError> {
+    async fn switch(&self, key: KeyId, version: SurveyedVersion, is_confirmed: bool) -> Result<(), ServiceError> {
         let current = self.current.clone();
-        let stored = tokio::task::spawn_blocking(move || current.advance(key, &version)).await;
+        let stored = tokio::task::spawn_blocking(move || current.advance_as(key, &version, !is_confirmed)).await;
         let failed = |error: String| {
             tracing::error!(%key, "cannot store the new version of a key in the state directory: {error}");
             ServiceError::Unavailable("the gateway cannot write to its state directory".to_owned())
         };
         stored.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
-        tracing::info!(%key, version = %version.version, "new data is encrypted under another version");
+        tracing::info!(%key, version = %version.version, "new data is encrypted under this version");
         Ok(())
     }
 

@@ -101,6 +101,7 @@ impl MeshService {
     ) -> Result<Object, ServiceError> {
         let key = stored.object.key;
         let saved = self.objects.backups.after_write(keyring, before, (key, stored.newest().version)).await;
+        self.objects.backups.note_creation(key, saved.is_ok());
         saved.map(|()| (*stored.object).clone()).inspect_err(|_| self.objects.open_creations.add(caller, key))
     }
 
@@ -133,7 +134,7 @@ impl MeshService {
         let stored = self.in_turn(self.objects.add_version(caller, &keyring, key, last, &value, attributes)).await?;
         self.objects.backups.after_write(&keyring, before, (key, stored.newest().version)).await?;
         // The version is stored in any case, and the gateway finds it when it next looks for a newer one.
-        if let Err(error) = self.encryption.added(caller, &keyring, key, stored.newest(), value.bytes()).await {
+        if let Err(error) = self.encryption.added(caller, &keyring, key, stored.newest(), value.bytes(), before).await {
             tracing::warn!(%key, %error, "the new version of a key does not encrypt data yet");
         }
         Ok((*stored.object).clone())
@@ -176,6 +177,7 @@ impl MeshService {
             _ => version,
         };
         let wanted = self.objects.version(caller, &keyring, key, version).await?;
+        self.objects.backups.before_read(&wanted).await?;
         let bytes = self.objects.requests.open(caller, &wanted, operation, TIMEOUT).await?;
         Ok(Value { version: wanted.version, bytes })
     }
@@ -275,7 +277,7 @@ impl MeshService {
         self.ensure_key_permitted(caller, &key)?;
         let wanted = self.objects.version(caller, &keyring, key, None).await?;
         // Only a machine that binds a disk asks for this.
-        self.objects.backups.before_use(&wanted).await?;
+        self.objects.backups.backing(&wanted).await?.permit()?;
         self.objects.requests.tang_key(caller, &wanted, tang_machine(machine, token), TIMEOUT).await
     }
 

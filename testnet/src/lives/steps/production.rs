@@ -116,9 +116,14 @@ fn back_up_to(life: &mut Life, recipients: &[&str]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// No node can write its backup. A client's secret is refused, and admins waive the wait for one disk.
+/// No node can write its backup. A client's secret is refused, and admins waive the wait for a disk and a rotation.
 fn outage(life: &mut Life) -> Result<(), Fault> {
     ensure_holders(life)?;
+    // Ciphertexts begin with `vault:v1:`.
+    let version = |life: &Life| Ok::<_, Fault>(life.vault()?.encrypt("test")?.split(':').nth(1).map(str::to_owned));
+    life.soon(|| version(life))?;
+    life.soon(|| Ok(life.vault()?.rotate()?))?;
+    let saved = version(life)?;
     life.say("both destinations are absent for a while");
     let moves = DESTINATIONS.map(|name| (life.net.dir.join(name), life.net.dir.join(format!("{name}.away"))));
     for (path, away) in &moves {
@@ -127,9 +132,14 @@ fn outage(life: &mut Life) -> Result<(), Fault> {
     let name = life.dice.name("secret");
     Check::Effect
         .require(life.vault()?.write(&name, &name).is_err(), "a gateway confirmed a secret that is in no backup")?;
+    Check::Effect.require(life.vault()?.read(&name).is_err(), "a gateway gave out a secret that is in no backup")?;
     life.must_agree("backup waive --for 1h")?;
     add_volume(life, "pay/disks")?;
+    life.soon(|| Ok(life.vault()?.rotate()?))?;
     life.must(&life.founder(), "backup waive --end")?;
+    life.soon(|| {
+        Check::Effect.require(version(life)? == saved, "a gateway encrypts under a version that is in no backup")
+    })?;
     for (path, away) in &moves {
         fs::remove_file(path).and_then(|()| fs::rename(away, path)).map_err(TestnetError::io("move", away))?;
     }

@@ -7,7 +7,6 @@ use keymesh_admin::root::change::{Selection, reshare};
 use keymesh_admin::session::env::{Env, Options, Unattended};
 use keymesh_admin::warning::WarningKind;
 use keymesh_client::keyfile::{self, KeyKind};
-use keymesh_mesh::custody::slot::Slot;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::TIMEOUT;
@@ -23,7 +22,7 @@ const FOURTH: Place = Place { name: "n4", zone: "own/hall-1" };
 /// Returns the number of shares on a node's disk.
 fn shares(mesh: &ReadyMesh, node: usize) -> usize {
     let slots = mesh.net.nodes[node].slots().expect("a directory of slots");
-    slots.iter().filter(|slot| !matches!(slot, Slot::Key(_))).count()
+    slots.iter().filter(|slot| slot.share().is_some()).count()
 }
 
 /// Returns true if the instance gets its quorum key from these nodes only.

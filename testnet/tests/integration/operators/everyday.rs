@@ -482,8 +482,11 @@ fn each_command_needs_one_approval(fixture: &Fixture) {
 
 fn holders_are_confirmed_before_their_fingerprints_appear(fixture: &Fixture) {
     let lea = fixture.colleague("lea").working_in(&fixture.0.net.dir);
-    let holder = fixture.0.net.text_cli_as("lea").working_in(&fixture.0.net.dir);
-    let said = text(&holder.at_terminal(200, "a\nb\nc\n", ["holder", "new", "paper"]).expect("it runs"));
+    // A prompt for a secret discards what was typed before it.
+    let keymesh = fixture.0.net.binaries.keymesh.display();
+    let script = format!("while echo wrong; do sleep 0.2; done | script -qec '{keymesh} holder new paper' /dev/null");
+    let shell = Tool::new("/bin/sh".as_ref(), &fixture.0.net.dir.join("commands.log")).working_in(&fixture.0.net.dir);
+    let said = text(&shell.run(["-c", &script]).expect("it runs"));
     assert!(said.contains("your copy is wrong"), "{said}");
     assert!(!fixture.0.net.dir.join("paper.holder").exists(), "a card without a key");
     let cards = ["hal", "ida"].map(|name| fixture.run(&lea, 0, &format!("holder new {name} --out @{name}.holder-key")));

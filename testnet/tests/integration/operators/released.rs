@@ -94,11 +94,27 @@ impl Stored {
     fn raise(&self, upgrade: &[&str]) {
         let upgrade = [upgrade, if upgrade[0] == "tenant" { &["--disposable"] } else { &[] }].concat();
         let is_raised = |admin| {
-            let answer =
-                self.user(admin).json(&upgrade).unwrap_or_else(|error| panic!("{admin}: {upgrade:?}: {error}"));
+            let answer = self.user(admin).json(&upgrade).or_else(|error| {
+                assert!(error.to_string().contains("keymesh holder upgrade"), "{admin}: {upgrade:?}: {error}");
+                self.renew_holders();
+                self.user(admin).json(&upgrade)
+            });
+            let answer = answer.expect("an upgrade with new cards");
             answer.value["level"] == LEVEL.0
         };
-        assert!(["ann", "bob", "ann", "bob"].into_iter().any(is_raised), "{upgrade:?}");
+        assert!(["ann", "ann", "bob", "ann", "bob"].into_iter().any(is_raised), "{upgrade:?}");
+    }
+
+    /// Names the holders again, with cards that can restore masks.
+    fn renew_holders(&self) {
+        let user = |name| self.user(name).working_in(&self.0.folder);
+        for name in ["hanna", "hugo"] {
+            let line = format!("holder upgrade {name}.holder --holder {name}.holder-key");
+            user("ann").json(line.split(' ')).expect("a new card");
+        }
+        for admin in ["ann", "bob"] {
+            user(admin).json("root holders hanna.holder hugo.holder --threshold 2".split(' ')).expect("named");
+        }
     }
 
     /// Raises the mesh and its tenants.
@@ -196,6 +212,8 @@ fn difference(expected: &Value, found: &Value, place: &str) -> Option<String> {
             pairs.find_map(|(index, (expected, found))| difference(expected, found, &format!("{place}/{index}")))
         }
         _ if expected == found => None,
+        // With level 7, generations without a mask become due.
+        (Value::Null, _) if place.ends_with("/rotate_due") && found.get("weak_protection").is_some() => None,
         _ => Some(format!("{place} was {expected} and is {found}")),
     }
 }
@@ -311,8 +329,12 @@ keymesh-agent --config agent.toml volume unlock --test --file data.img
 if command keymesh-agent --config agent.toml volume unlock --test --file adopted.img; then exit 1; fi
 keymesh approval approve i-0abc0abc0abc0abc0 --as lea.key
 keymesh-agent --config agent.toml volume unlock --test --file adopted.img
+if [ "$backup" = demo.backup ]; then
+    for admin in ann bob; do keymesh tenant upgrade --as $admin.key; done
+    for admin in ann bob; do keymesh root holders hanna.holder hugo.holder --threshold 2 --as $admin.key; done
+fi
 for tenant in $tenants; do
-    for admin in ann bob ann bob; do
+    for admin in ann ann bob ann bob; do
         keymesh tenant upgrade $tenant --disposable --as $admin.key --json > $tenant.level
         ! grep -q '"level": *7' $tenant.level || break
     done
@@ -336,7 +358,7 @@ fn opens_completely(release: &str, tenants: &[(&str, &str)]) -> Stored {
 fn merge(stored: &Stored, directory: &str) -> String {
     let [source, holder, out] =
         [directory, "safe.holder-key", "merged.backup"].map(|name| stored.0.folder.join(name).display().to_string());
-    let line = ["backup", "merge", &source, "--holder", &holder, "--out", &out, "--offline"];
+    let line = ["backup", "merge", &source, "--holder", &holder, "--out", &out, "--offline", "--lost", "all"];
     stored.0.people.json(line).expect("merged");
     out
 }

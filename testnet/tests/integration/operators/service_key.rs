@@ -59,7 +59,7 @@ pub(super) fn a_service_keeps_its_version(fixture: &Fixture) {
         .expect("the unit")
         .replace("payments/app/main", "default/keys/main")
         .replace("--user payments", "--user 65534");
-    fixture.run(&fixture.agent("app"), 3, &load);
+    fixture.run(&fixture.agent("app"), 1, &load);
 }
 
 fn manual() -> String {

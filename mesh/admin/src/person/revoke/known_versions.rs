@@ -41,7 +41,7 @@ pub struct KnownVersion {
     /// The machines in the first two lists that are gateways of the keyring, and have no known volume with the key.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gateways: Vec<String>,
-    /// True if machines have read the key, and nothing shows that it opens a volume.
+    /// True if machines may have read the key, and nothing shows that it opens a volume.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_for_services: bool,
 }
@@ -76,6 +76,7 @@ pub fn read(
     }
     notes.sort();
     notes.dedup();
+    let lacks_records = !notes.is_empty() || tenant.last_restore.is_some();
     let has_access = |instance: &String| {
         let enrolment = tenant.enrolment(instance);
         let mut claims = enrolment.iter().flat_map(|enrolment| &enrolment.claims);
@@ -111,7 +112,8 @@ pub fn read(
         for instance in releases.filter(|release| release.has_receipt).filter_map(|release| release.instance.clone()) {
             by_machine.entry(instance).or_default().has_receipts = true;
         }
-        let is_for_services = by_machine.is_empty() && is_read;
+        let may_be_read = lacks_records && !tenant.gateways.contains_key(&key.keyring);
+        let is_for_services = by_machine.is_empty() && (is_read || may_be_read);
         let released: BTreeSet<_> = all
             .filter_map(used)
             .filter_map(|(machine, version)| Some((keeper(machine)?, version.wrapped.version)))

@@ -57,7 +57,7 @@ pub struct PlaceOutcome {
     pub keys: Option<RotationReport>,
     /// The number of keys that are rotated once the person has no rights.
     pub keys_later: usize,
-    /// The paths of the keys that were not rotated, because services read them.
+    /// The paths of the keys that were not rotated, because services may read them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub service_keys: Vec<String>,
     /// Once the person has no rights: every version that the person could have known.
@@ -165,7 +165,7 @@ impl PlaceOutcome {
         }
         lines.extend(self.service_keys.iter().map(|path| {
             format!(
-                "NOT ROTATED: services read {path}; when they can change their key, run `keymesh key rotate {path}`, and then \
+                "NOT ROTATED: services may read {path}; when they can change their key, run `keymesh key rotate {path}`, and then \
                  `keymesh-agent key switch` on their machines"
             )
         }));
