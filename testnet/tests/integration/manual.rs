@@ -52,7 +52,8 @@ pub fn run(network: u8, script: &str) -> String {
         .replace("/tmp/keymesh", &folder.path().display().to_string())
         .replace("127.0.0.1:", &format!("127.0.{network}.1:"))
         .replace("10.0.0.", &format!("127.0.{network}."))
-        .replace("--wait", "--wait=10m");
+        .replace("--wait", "--wait=10m")
+        .replace("--wait=10m=", "--wait=");
     // Always end the nodes, and show when each command started, in seconds.
     let begin = "set -eu\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\nPS4='+ ${SECONDS} s: '\nset -x";
     let script = format!("{begin}\n{PATIENTLY}\n{script}");

@@ -77,7 +77,7 @@ pub const STEPS: &[Step] = &[
             let path = life.dice.pick(life.model.keys_in(KeyState::Active));
             life.must(&life.founder(), &format!("key compromised {path}"))?;
             // The first decision only turns the mark into a suspension.
-            life.must_endorse(&format!("lift {path}"))?;
+            life.must_endorse(&format!("key resume {path}"))?;
             life.must_agree(&format!("lift {path}")).map(drop)
         },
     },

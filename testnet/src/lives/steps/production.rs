@@ -134,7 +134,7 @@ fn outage(life: &mut Life) -> Result<(), Fault> {
         .require(life.vault()?.write(&name, &name).is_err(), "a gateway confirmed a secret that is in no backup")?;
     Check::Effect.require(life.vault()?.read(&name).is_err(), "a gateway gave out a secret that is in no backup")?;
     life.must_agree("backup waive --for 1h")?;
-    add_volume(life, "pay/disks")?;
+    add_volume_as(life, "pay/disks", ["waived-key", "waived-volume"])?;
     life.soon(|| Ok(life.vault()?.rotate()?))?;
     life.must(&life.founder(), "backup waive --end")?;
     life.soon(|| {
@@ -187,7 +187,12 @@ fn can_add_volume(model: &Model) -> bool {
 
 /// Formats a volume with a new key.
 fn add_volume(life: &mut Life, keyring: &str) -> Result<(), Fault> {
-    let key = format!("{keyring}/{}", life.dice.name("key"));
+    add_volume_as(life, keyring, ["key", "volume"])
+}
+
+/// Like [`add_volume`], with these kinds of names.
+fn add_volume_as(life: &mut Life, keyring: &str, [key, volume]: [&str; 2]) -> Result<(), Fault> {
+    let key = format!("{keyring}/{}", life.dice.name(key));
     keys::create(life, "ann", &key, 32)?;
-    machines::format_volume(life, &life.dice.name("volume"), FIRST_MACHINE, &key)
+    machines::format_volume(life, &life.dice.name(volume), FIRST_MACHINE, &key)
 }

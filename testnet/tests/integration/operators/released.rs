@@ -233,7 +233,11 @@ fn a_script_at_a_terminal_is_not_asked(stored: &Stored, binaries: &Binaries) {
 fn scripts_still_work(binaries: &Binaries) {
     let stored = archive("91dab61");
     let before = outputs::read(&stored.with_extension("").with_extension("jsonl")).expect("a recording");
-    let lines: Vec<_> = before.iter().map(|output| output.line.clone()).collect();
+    let mut lines: Vec<_> = before.iter().map(|output| output.line.clone()).collect();
+    // This is an upgrade step in the changelog.
+    for merge in lines.iter_mut().filter(|line| line.iter().any(|word| word == "merge")) {
+        merge.push("--lost=all".to_owned());
+    }
     let today = outputs::record(binaries, &stored, &lines).expect("the commands run");
     let differences = before.iter().zip(&today);
     let broken = differences
