@@ -32,9 +32,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
         first_holders = f"stm_{tenant.document.of_kind(Kind.NAME_HOLDERS)[0].id.hex()}"
         (mesh.directory / "first-holders").write_text(first_holders)
         mesh.replace_root()
-        eventually(
-            lambda: back_up("replaced.backup", "--key", "app/leased/leased", "--key", "app/leased/later-leased")
-        )
+        eventually(lambda: back_up("replaced.backup", "--key", "app/leased/leased", "--key", "app/leased/later-leased"))
         mesh.back_up_continuously()
         eventually(lambda: Rescue(mesh.directory / "continuous").request("--key", "app/quorum/renamed").succeeded())
     finally:
