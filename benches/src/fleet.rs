@@ -1,7 +1,8 @@
 //! Starts new machines of a fleet, each of which enrols and creates its own key. Then all get their keys again, as at a boot.
 //!
 //! Machines are threads that use the agent's library as `keymesh-agent join` does, with empty caches and without `cryptsetup`. The
-//! cloud signs their tokens before the clock starts. A second mesh with distant zones ([`crate::wan`]) counts round trips.
+//! cloud signs their tokens before the clock starts, and they prove their instances only when they enrol.
+//! A second mesh with distant zones ([`crate::wan`]) counts round trips.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -150,7 +151,8 @@ impl Fleet {
         let path = net.dir.join("web.join");
         net.create_root(&tenant, &net.names(&net.all()), 3)?;
         let [trust, add] = Account::Gcp.commands(&net, "web")?;
-        for line in [trust, format!("{add} --hourly {}", limits::FLEET_HOURLY)] {
+        let waive = "machine waive-proof fleet:web --for 1h --yes".to_owned();
+        for line in [trust, format!("{add} --hourly {}", limits::FLEET_HOURLY), waive] {
             net.cli_as("admin").working_in(&net.dir).with(["--tenant", &tenant.id]).json(line.split(' '))?;
         }
         net.wait_equal(&net.all(), TIMEOUT)?;

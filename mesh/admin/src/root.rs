@@ -58,7 +58,7 @@ pub fn create(
     let names = principal_names(env, tenant);
     let is_suggested = texts.is_empty();
     if is_suggested {
-        texts.push(suggestion::committee(tenant, &names)?);
+        texts.push(suggestion::committee(&changes.held.document, tenant, &names)?);
     }
     let (specs, committees) = resolved_layout(tenant, &names, &texts)?;
     let mut warnings = warnings(&committees);

@@ -179,9 +179,10 @@ fn lost_roots(env: &Env, to: &[CommitteeText], waiting: WaitingTenants) -> Resul
     let (places, me, mut roots) = (places_except(env, &waiting)?, env.signer()?.principal(), Vec::new());
     // An operator may have no tenant.
     let selected = tenant_lookup::tenant_id(env, None).ok().filter(|tenant| !waiting.contains_key(tenant));
-    for tenant in places.read.iter().filter_map(|place| place.document().tenant()).filter(|one| one.is_admin(&me)) {
+    let tenants = places.read.iter().filter_map(|place| Some((place.document(), place.document().tenant()?)));
+    for (document, tenant) in tenants.filter(|(_, tenant)| tenant.is_admin(&me)) {
         let is_meant = |root: &RootId| {
-            selected == Some(tenant.tenant) || (to.is_empty() && custodians(env, tenant, root, to).is_ok())
+            selected == Some(tenant.tenant) || (to.is_empty() && custodians(env, (document, tenant), root, to).is_ok())
         };
         roots.extend(tenant.lost_roots().map(|root| root.id).filter(is_meant).map(|root| (tenant.tenant, root)));
     }
@@ -212,7 +213,7 @@ fn recover_each(
         return recover_each(env, restoring, lost, report);
     };
     let (holders, threshold, request) = (holder_names(&named.holders), named.holders.threshold, request_path(set));
-    let to = custodians(env, tenant, &root, &restoring.to)?;
+    let to = custodians(env, (&held.document, tenant), &root, &restoring.to)?;
     let recovery =
         Recovery { to, committee: None, set: Some(set.to_string()), request: request.clone(), wait: restoring.wait };
     recover::request(env, recovery)?.and_then(env, move |env, requested| {
@@ -244,7 +245,7 @@ fn recover_each(
 /// Returns the committees that the user named, or else the one that all admins get by default.
 fn custodians(
     env: &Env,
-    tenant: &TenantState,
+    (document, tenant): (&Document, &TenantState),
     root: &RootId,
     named: &[CommitteeText],
 ) -> Result<Vec<CommitteeText>, AdminError> {
@@ -252,10 +253,10 @@ fn custodians(
     match tenant.roots[root].committees.len() {
         // An earlier root can have fewer committees than the one for which the user named them.
         1 if named.len() > 1 && tenant.roots.values().any(|other| other.committees.len() == named.len()) => {
-            custodians(env, tenant, root, &[])
+            custodians(env, (document, tenant), root, &[])
         }
         _ if !named.is_empty() => Ok(named.to_vec()),
-        1 => match suggestion::committee(tenant, &principal_names(env, tenant)) {
+        1 => match suggestion::committee(document, tenant, &principal_names(env, tenant)) {
             Ok(committee) => Ok(vec![committee]),
             Err(error) => Err(AdminError::new(error.kind, error.message).hint(hint)),
         },

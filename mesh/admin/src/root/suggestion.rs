@@ -12,6 +12,7 @@ use keymesh_wire::body::{Body, Placement};
 use crate::error::{AdminError, ErrorKind};
 use crate::report::fault_tolerance::{self, SMALLEST};
 use crate::report::layout::{self, Committee, how_to_accept};
+use crate::session::abandoned_restores;
 use crate::session::committee::CommitteeText;
 use crate::text::format::{count, list_words};
 use crate::text::ids::short;
@@ -19,9 +20,13 @@ use crate::text::names::Names;
 use crate::text::natural_order::natural_key;
 
 /// Returns the planner's committee for the tenant's nodes.
-pub fn committee(tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {
+pub fn committee(document: &Document, tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {
+    let erased = abandoned_restores::nodes(document);
     let can_act = |at: &&Placement| {
-        !tenant.lost.contains(&at.node) && !tenant.cloned.contains(&at.node) && !names.is_removed(&at.node)
+        !erased.contains(&at.node)
+            && !tenant.lost.contains(&at.node)
+            && !tenant.cloned.contains(&at.node)
+            && !names.is_removed(&at.node)
     };
     let mut nodes: Vec<&Placement> = tenant.nodes.values().filter(can_act).collect();
     nodes.sort_by_cached_key(|at| natural_key(names.name(&at.node)));

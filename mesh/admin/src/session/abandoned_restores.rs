@@ -9,6 +9,19 @@ use keymesh_mesh::state::Document;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
 
+/// Returns the nodes that only restores before the last one have named. With a single endorsement, a tenant has placed them already.
+pub(crate) fn nodes(document: &Document) -> BTreeSet<NodeId> {
+    let graph = document.graph();
+    let followed = document.followed_restores().last().and_then(|id| graph.get(&id));
+    let Some((followed, last)) = followed.zip(document.blocks().restores().last()) else { return BTreeSet::new() };
+    let frame = graph.frame().iter().map(|index| &graph.entries()[*index].statement);
+    let named = frame.filter_map(|statement| match statement.body() {
+        Some(Body::Restore(restore)) if statement.time() < followed.time() => Some(&restore.nodes),
+        _ => None,
+    });
+    named.flatten().filter(|node| !last.nodes.contains(node)).copied().collect()
+}
+
 /// Returns the waiting proposals from before the last restore that concern the nodes of another restore.
 pub(crate) fn proposals(document: &Document) -> BTreeSet<StatementId> {
     let graph = document.graph();
@@ -16,11 +29,7 @@ pub(crate) fn proposals(document: &Document) -> BTreeSet<StatementId> {
     let Some((followed, last)) = followed.zip(document.blocks().restores().last()) else { return BTreeSet::new() };
     let frame = || graph.frame().iter().map(|index| &graph.entries()[*index].statement);
     let earlier = || frame().filter(|statement| statement.time() < followed.time());
-    let named = earlier().filter_map(|statement| match statement.body() {
-        Some(Body::Restore(restore)) => Some(&restore.nodes),
-        _ => None,
-    });
-    let erased: BTreeSet<&NodeId> = named.flatten().filter(|node| !last.nodes.contains(node)).collect();
+    let erased = nodes(document);
     let abandoned = earlier().filter(|statement| match statement.body() {
         Some(Body::Restore(restore)) => restore != last,
         Some(Body::AdmitNode(card)) => erased.contains(&card.node),
