@@ -484,7 +484,8 @@ fn holders_are_confirmed_before_their_fingerprints_appear(fixture: &Fixture) {
     let lea = fixture.colleague("lea").working_in(&fixture.0.net.dir);
     // A prompt for a secret discards what was typed before it.
     let keymesh = fixture.0.net.binaries.keymesh.display();
-    let script = format!("while echo wrong; do sleep 0.2; done | script -qec '{keymesh} holder new paper' /dev/null");
+    let script =
+        format!("while echo wrong; do sleep 0.2; done | script -qec 'exec {keymesh} holder new paper' /dev/null");
     let shell = Tool::new("/bin/sh".as_ref(), &fixture.0.net.dir.join("commands.log")).working_in(&fixture.0.net.dir);
     let said = text(&shell.run(["-c", &script]).expect("it runs"));
     assert!(said.contains("your copy is wrong"), "{said}");
