@@ -137,6 +137,7 @@ kinds! { Body, STATEMENTS, statement,
     ReportUse by "nodes, after use_key, lend_disk" is Rare,
     WaiveProof by "waive_proof" is Rare,
     WaiveBackup by "change_settings" is Rare,
+    EndVersion by "want_unused_key" is Rare,
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

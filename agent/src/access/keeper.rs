@@ -3,9 +3,9 @@
 //! This is a thin layer around [`super::heartbeat`] and [`super::round`]. It lists volumes, queries nodes, acts, and
 //! stores its state, so that a restarted service can continue and `keymesh-agent status` can show it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_wire::ids::{KeyId, MeshId, TenantId};
+use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::right::WhenRevoked;
 use keymesh_wire::time::{BootTime, Millis, Now};
@@ -39,8 +39,8 @@ pub struct RenewalReply {
 pub trait Mesh {
     /// Returns the nodes to query about keys of `volumes`, which all belong to one mesh and tenant.
     fn peers(&mut self, of: (MeshId, TenantId), volumes: &[Volume]) -> Vec<Peer>;
-    /// Queries one of them, given by its index in that list.
-    fn ask(&mut self, of: (MeshId, TenantId), peer: usize, keys: &[KeyId]) -> RenewalReply;
+    /// Queries one of them, given by its index in that list. `versions` are those of the keys that this machine uses.
+    fn ask(&mut self, of: (MeshId, TenantId), peer: usize, keys: &[KeyId], versions: &[VersionId]) -> RenewalReply;
     /// Gets the key of a suspended volume, and resumes the volume.
     ///
     /// # Errors
@@ -110,10 +110,12 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
         for (of, volumes) in &groups {
             let start = now().boot;
             let tracker = self.rights.entry(*of).or_insert_with(|| AccessTracker::new(start, luck()));
-            let loaded = keys.iter().filter(|key| (key.mesh, key.tenant) == *of).map(|key| key.key);
-            tracker.in_use(start, volumes.iter().map(|volume| volume.token.key).chain(loaded), luck());
+            let loaded = keys.iter().filter(|key| (key.mesh, key.tenant) == *of).map(|key| (key.key, key.version));
+            let of_volumes = volumes.iter().map(|volume| (volume.token.key, Some(volume.token.key_version)));
+            let used: BTreeSet<(KeyId, Option<VersionId>)> = of_volumes.chain(loaded).collect();
+            tracker.in_use(start, used.iter().map(|(key, _)| *key), luck());
             if tracker.due() <= start {
-                self.renew(*of, volumes, &now, luck(), log);
+                self.renew(*of, volumes, &used, &now, luck(), log);
             }
         }
         self.enforcements.retain(|uuid, _| volumes.iter().any(|volume| volume.uuid == *uuid));
@@ -138,6 +140,7 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
         &mut self,
         of: (MeshId, TenantId),
         volumes: &[Volume],
+        used: &BTreeSet<(KeyId, Option<VersionId>)>,
         now: &impl Fn() -> Now,
         luck: f64,
         log: &dyn Fn(&str),
@@ -150,10 +153,12 @@ impl<M: Machine, N: Mesh> AccessEnforcer<M, N> {
         let mut troubles = Vec::new();
         for rights in rights.chunks(limits::RENEWAL_KEYS) {
             let keys: Vec<KeyId> = rights.iter().map(|(key, _)| *key).collect();
+            let versions = used.iter().filter(|(key, _)| keys.contains(key)).filter_map(|(_, version)| *version);
+            let versions: Vec<VersionId> = versions.collect();
             let first = self.rounds % peers.len().max(1);
             let mut round = Round::new(peers.clone(), first, rights.iter().map(|(_, right)| right.demand).collect());
             while let Some(peer) = round.next() {
-                let answer = self.mesh.ask(of, peer, &keys);
+                let answer = self.mesh.ask(of, peer, &keys, &versions);
                 is_reached |= matches!(answer.reply, Reply::Rights(..));
                 waits.extend(answer.wait);
                 troubles.extend(answer.trouble.map(|trouble| format!("\n  {trouble}")));

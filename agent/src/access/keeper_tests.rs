@@ -98,7 +98,7 @@ impl Mesh for FakeMesh {
         ["a", "b"].map(|zone| Peer { zone: Some(zone.to_owned()) }).to_vec()
     }
 
-    fn ask(&mut self, _: (MeshId, TenantId), peer: usize, keys: &[KeyId]) -> RenewalReply {
+    fn ask(&mut self, _: (MeshId, TenantId), peer: usize, keys: &[KeyId], _: &[VersionId]) -> RenewalReply {
         let zone = Some(["a", "b"][peer].to_owned());
         let voter = Voter { node: NodeId::from_bytes([u8::try_from(peer).expect("two"); 32]), zone };
         let reply = match self.says.get() {
@@ -251,7 +251,16 @@ fn a_machine_that_does_not_shut_down_is_switched_off_immediately() {
 
 fn loaded(name: &str) -> Loaded {
     let key = KeyId::from_bytes([5; 32]);
-    Loaded { serial: 7, name: name.to_owned(), user: 996, mesh: OF.0, tenant: OF.1, key, limit: Millis::seconds(600) }
+    Loaded {
+        serial: 7,
+        name: name.to_owned(),
+        user: 996,
+        mesh: OF.0,
+        tenant: OF.1,
+        key,
+        version: None,
+        limit: Millis::seconds(600),
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
-use keymesh_wire::ids::{KeyId, MeshId, TenantId};
+use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
 use keymesh_wire::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,8 @@ pub struct Loaded {
     pub mesh: MeshId,
     pub tenant: TenantId,
     pub key: KeyId,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<VersionId>,
     /// Lifetime after the mesh last confirmed access to the key.
     #[serde(rename = "limit_ms")]
     pub limit: Millis,
@@ -97,6 +99,7 @@ mod tests {
         let path = folder.path().join("keys");
         assert!(read(&path).is_empty());
         let key = |serial, name: &str| Loaded {
+            version: None,
             serial,
             name: name.to_owned(),
             user: 996,

@@ -37,7 +37,7 @@ use keymesh_client::client::Trust;
 use keymesh_client::data_key::DataKey;
 use keymesh_client::names::Candidate;
 use keymesh_client::system;
-use keymesh_wire::ids::{KeyId, MeshId, TenantId};
+use keymesh_wire::ids::{KeyId, MeshId, TenantId, VersionId};
 
 use crate::config::{Config, Overrides};
 use crate::luks::Cryptsetup;
@@ -159,7 +159,13 @@ impl Mesh for RemoteMesh {
         self.known.iter().map(|known| known.peer.clone()).collect()
     }
 
-    fn ask(&mut self, (mesh, tenant): (MeshId, TenantId), peer: usize, keys: &[KeyId]) -> RenewalReply {
+    fn ask(
+        &mut self,
+        (mesh, tenant): (MeshId, TenantId),
+        peer: usize,
+        keys: &[KeyId],
+        versions: &[VersionId],
+    ) -> RenewalReply {
         let silent = |trouble| RenewalReply { reply: Reply::Silent, wait: None, trouble: Some(trouble) };
         let key = match self.key() {
             Ok(key) => key,
@@ -168,10 +174,10 @@ impl Mesh for RemoteMesh {
         let (Some(nodes), Some(known)) = (self.nodes.get_mut(&mesh), self.known.get(peer)) else {
             return silent("this node is unknown".to_owned());
         };
-        let answer = nodes.ask(known, key.without_check(), tenant, keys);
+        let answer = nodes.ask(known, key.without_check(), tenant, keys, versions);
         let Some(next) = key.next().filter(|_| answer.reply.ends_access()) else { return answer };
         // Admins may have changed to the next key, so the refusal counts only if that is refused, too.
-        let later = nodes.ask(known, next, tenant, keys);
+        let later = nodes.ask(known, next, tenant, keys, versions);
         RenewalReply { reply: answer.reply.or(later.reply), ..later }
     }
 

@@ -14,9 +14,9 @@ use keymesh_access::node_pool::MAX_CONCURRENT;
 use keymesh_client::client::{Client, Trust};
 use keymesh_client::error::ClientError;
 use keymesh_client::names::Candidate;
-use keymesh_wire::api::{Renew, Renewed};
+use keymesh_wire::api::{Renew, RenewQuery, Renewed};
 use keymesh_wire::error::Code;
-use keymesh_wire::ids::{KeyId, NodeId, TenantId};
+use keymesh_wire::ids::{KeyId, NodeId, TenantId, VersionId};
 use keymesh_wire::membership::Members;
 use keymesh_wire::sign::Identity;
 
@@ -144,11 +144,18 @@ impl Nodes {
         (self.members, self.has_news) = (Some((Instant::now(), members)), true);
     }
 
-    /// Queries one node about access to `keys`.
-    pub fn ask(&mut self, known: &KnownNode, identity: &Identity, tenant: TenantId, keys: &[KeyId]) -> RenewalReply {
+    /// Queries one node about access to `keys`, and tells it which `versions` of them are in use.
+    pub fn ask(
+        &mut self,
+        known: &KnownNode,
+        identity: &Identity,
+        tenant: TenantId,
+        keys: &[KeyId],
+        versions: &[VersionId],
+    ) -> RenewalReply {
         let mut last = RenewalReply { reply: Reply::Silent, wait: None, trouble: None };
         for door in &known.doors {
-            match self.ask_at(*door, identity, tenant, keys) {
+            match self.ask_at(*door, identity, tenant, keys, versions) {
                 Ok((voter, renewed)) => {
                     self.failed = 0;
                     return RenewalReply { reply: Reply::Rights(voter, renewed.into()), wait: None, trouble: None };
@@ -180,13 +187,14 @@ impl Nodes {
         identity: &Identity,
         tenant: TenantId,
         keys: &[KeyId],
+        versions: &[VersionId],
     ) -> Result<(Voter, Renewed), ClientError> {
         let client = self.connect(door)?;
         self.met.insert(door, client.node());
         let card = client.members().and_then(|members| members.node(&client.node()));
         let voter = Voter { node: client.node(), zone: card.map(|card| card.zone.clone()) };
         let mut session = client.open_session(identity, tenant)?;
-        Ok((voter, session.post_json("/v1/renew", &Renew { tenant, keys: keys.to_vec() })?))
+        Ok((voter, session.post_json(&RenewQuery::path(versions), &Renew { tenant, keys: keys.to_vec() })?))
     }
 
     fn connect(&mut self, door: SocketAddr) -> Result<Client, ClientError> {
@@ -229,7 +237,7 @@ mod tests {
         let mut nodes = Nodes { timeout: late / 2, ..Nodes::with_trust(Trust::Mesh(mesh)) };
         let mut renew = || {
             let known = nodes.known(&configured);
-            nodes.ask(&known[0], &identity(5), tenant(), &[KeyId::from_bytes([3; 32])]).reply
+            nodes.ask(&known[0], &identity(5), tenant(), &[KeyId::from_bytes([3; 32])], &[]).reply
         };
         assert!((0..20).any(|_| renew() != Reply::Silent));
     }
@@ -267,7 +275,7 @@ mod tests {
         assert_eq!(zones.len(), 2, "{known:?}");
         assert!(zones.contains(&Some("aws/a")) && zones.contains(&Some("aws/b")), "{zones:?}");
         for known in &known {
-            let heard = nodes.ask(known, &identity(5), tenant(), &[key]);
+            let heard = nodes.ask(known, &identity(5), tenant(), &[key], &[]);
             match known.peer.zone.as_deref() {
                 Some("aws/a") => {
                     let voter = Voter { node: current.node, zone: Some("aws/a".to_owned()) };

@@ -161,7 +161,8 @@ fn load(common: &Common, service: &ServiceKey, place: &LoadedKey, limit: Millis)
         let text = format!("the kernel did not add `{name}` to the keyring of user {user}: {error}");
         Failure::other(text)
     })?;
-    let loaded = Loaded { serial, name: name.clone(), user: *user, mesh, tenant, key, limit };
+    let loaded =
+        Loaded { serial, name: name.clone(), user: *user, mesh, tenant, key, version: Some(got.version()), limit };
     loaded.write(folder).map_err(|error| {
         // Without its file, the service would not renew it.
         let _ = keyring::revoke(serial);

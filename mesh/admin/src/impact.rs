@@ -61,12 +61,22 @@ pub(crate) fn of_permanent_with(env: &Env, changes: &ChangeSet, proposal: &Body,
                 None => of_key(env, changes, &change.key, change.state, read),
             }
         }
+        Body::EndVersion(end) => {
+            let (path, version) = (key_path(changes.held.tenant(), &end.key), end.version);
+            let unless = match end.is_unused {
+                true => ", unless a machine asks for it until then".to_owned(),
+                false => format!(". No request stops that. To keep it: keymesh key destroy {path} --cancel"),
+            };
+            printed(vec![format!(
+                "A day after enough admins have agreed, all data under version {version} of key {path} is lost{unless}"
+            )])
+        }
         Body::AcceptProvider(provider) => vec![
             format!("Roots may then have enough shares at {provider} alone. With these, {}", provider_power(provider)),
             "This cannot be undone.".to_owned(),
         ],
         Body::RetireRoot(retirement) if retirement.ends_versions => {
-            let losses = old_versions::losses(changes.held.tenant(), &retirement.root);
+            let losses = old_versions::lost_versions(changes.held.tenant(), &retirement.root);
             permanent_effect(proposal).into_iter().map(str::to_owned).chain(losses).collect()
         }
         other => permanent_effect(other).into_iter().map(str::to_owned).collect(),
@@ -107,7 +117,7 @@ pub fn of_key<G: BaseState>(
     .to_owned());
     lines.push(match state {
         KeyState::Destroyed => {
-            how_to_undo(tenant, "Until an hour before, admins can cancel it", &format!("key destroy {path} --cancel"))
+            how_to_undo(tenant, "Until that is final, admins can cancel it", &format!("key destroy {path} --cancel"))
         }
         KeyState::Suspended => how_to_undo(tenant, "Admins can resume it", &format!("key resume {path}")),
         KeyState::Active | KeyState::Deactivated | KeyState::Compromised => "This cannot be undone.".to_owned(),

@@ -7,6 +7,7 @@ pub mod adopt;
 pub mod assign;
 pub mod deleted;
 mod destroy_many;
+mod end_version;
 pub mod expire;
 mod left_out;
 pub mod max_age;
@@ -25,6 +26,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, Nonce, StatementId, VersionI
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
+pub use self::end_version::end_version;
 use crate::error::{AdminError, ErrorKind};
 use crate::impact;
 use crate::keyring::defaults::{self, KeyringOfKey};
@@ -300,7 +302,7 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
             state_word(now)
         )));
     }
-    changes.add(env, &Body::SetKeyState(KeyStateChange { key: id, keyring, state }))?;
+    changes.add(env, &Body::SetKeyState(KeyStateChange { key: id, keyring, state, is_unused: false }))?;
     let text = text.to_owned();
     let draft = Draft::of(env, changes)
         .impact(move |env, changes| impact::of_key(env, changes, &id, state, &impact::Releases::new()));

@@ -243,6 +243,8 @@ impl PartialState {
         fn due(id: &KeyId, is_member: impl Fn(&NodeId) -> bool) -> Option<RotationDue>;
         fn expiry_of(key: &KeyId) -> Option<WallTime>;
         fn find_key(keyring: KeyringId, name: &str) -> Lookup<KeyId>;
+        fn is_erasure_final(after: WallTime, now: WallTime) -> bool;
+        fn can_cancel_erasure(after: WallTime, now: WallTime) -> bool;
         fn is_erased_by(key: &KeyId, node: &NodeId) -> bool;
         fn key(id: &KeyId) -> Option<Arc<Key>>;
         fn owned_keys() -> impl Iterator<Item = (KeyId, &Owner)>;

@@ -401,6 +401,14 @@ impl Details {
                 self.fact_as("key", change.key, format!("{} ({})", key_path(tenant, &change.key), change.key));
                 let now = tenant.keys.get(&change.key).map(|key| key.state);
                 self.change("state", now.map(state_word), Some(state_word(change.state)));
+                if change.is_unused {
+                    self.fact_as("stops_if_needed", true, "yes".to_owned());
+                }
+            }
+            Body::EndVersion(end) => {
+                self.fact_as("key", end.key, format!("{} ({})", key_path(tenant, &end.key), end.key));
+                self.fact_as("version", end.version, end.version.to_string());
+                self.fact_as("stops_if_needed", end.is_unused, if end.is_unused { "yes" } else { "no" }.to_owned());
             }
             Body::SetOwner(change) => {
                 self.fact_as("key", change.key, format!("{} ({})", key_path(tenant, &change.key), change.key));
@@ -710,6 +718,10 @@ impl Details {
                 inner.fact("was_made", state_word(change.state));
                 let now = tenant.keys.get(&change.key).map_or(KeyState::Active, |key| key.state);
                 inner.fact("state_now", state_word(now));
+            }
+            Some(Body::EndVersion(end)) => {
+                inner.fact_as("key", end.key, format!("{} ({})", key_path(tenant, &end.key), end.key));
+                inner.fact_as("ended_version", end.version, end.version.to_string());
             }
             Some(Body::SetExpiry(expiry)) => {
                 match &expiry.key {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, Lookup};
 use keymesh_wire::body::{GenerationRef, KeyState};
 use keymesh_wire::entries::{KeyEntry, KeyQuery, KeyringUsage, Page, SealedCount, ShownAuthor, Usage, VersionEntry};
@@ -112,6 +113,7 @@ fn entry(state: &TenantState, id: &KeyId, key: &Key) -> KeyEntry {
         time: version.time,
         height: if version.time == WallTime(u64::MAX) { version.height } else { 0 },
         late: version.late,
+        ending: version.ending,
         // Clients report a version as due if its author has no role, and do not know which agents are revoked.
         author: ShownAuthor(match version.is_own {
             true => state.expelled_author(key.keyring, version),
@@ -124,6 +126,7 @@ fn entry(state: &TenantState, id: &KeyId, key: &Key) -> KeyEntry {
         names: key.names.iter().cloned().collect(),
         state: key.state,
         erase_after: key.erase_after,
+        erasure_is_final: state.has(Rule::BLOCKS_DECIDE_ERASURES) && state.is_erased(key, state.last_block),
         expires: state.expiries.get(&(key.keyring, Some(*id))).copied(),
         erased_by: state.erased_by(id),
         owner: key.owner.clone(),
@@ -140,12 +143,17 @@ pub fn put(state: &mut TenantState, entry: KeyEntry) {
         Some(until) => state.expiries.insert((entry.keyring, Some(entry.key)), until),
         None => state.expiries.remove(&(entry.keyring, Some(entry.key))),
     };
+    // Entries lack the time of the last block, but a final erasure shows how late that is at least.
+    if let Some(after) = entry.erase_after.filter(|_| entry.erasure_is_final) {
+        state.last_block = state.last_block.max(after);
+    }
     if entry.erased_by.is_empty() {
         state.erasures.remove(&entry.key);
     } else {
         state.erasures.insert(entry.key, Arc::new(entry.erased_by));
     }
-    let version = |VersionEntry { wrapped, time, height, late, author }| KeyVersion {
+    let version = |VersionEntry { wrapped, time, height, late, author, ending }| KeyVersion {
+        ending,
         is_own: false,
         wrapped,
         time,

@@ -133,7 +133,7 @@ fn an_accusation_outlives_its_key_and_contains_none_of_the_ciphertext() {
     assert!(!sealed.windows(8).any(|part| said.windows(8).any(|there| there == part)));
     fixture.tenant.sign("n1", &Body::AccuseCustodian(accusation));
     let (key, keyring, state) = (fixture.key, fixture.keyring, KeyState::Destroyed);
-    fixture.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state }));
+    fixture.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false }));
     assert_eq!(accused(&fixture), [(who("n3"), Fault::Proof, who("n1"))]);
 }
 

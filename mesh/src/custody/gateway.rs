@@ -100,6 +100,7 @@ pub(crate) fn decide_gateway(
     record.tenant = Some(request.tenant);
     record.asker = Some(request.agent);
     record.key = Some(request.key);
+    record.version = request.version;
     record.client = Some(shortened(&request.client, limits::NAME_BYTES));
     record.task = Some(request.task.name().to_owned());
     record.items = u32::try_from(request.task.items()).ok();
@@ -136,11 +137,11 @@ fn decide(
     now: Now,
     record: &mut AuditRecord,
 ) -> Result<PartialGrant, Refusal> {
-    let expires = fresh(view, request.issued, now)?;
-    check_form(&request.task).map_err(|what| refused(Reason::InvalidRequest, what))?;
     let release = as_release(request, remembered);
     // Evaluate the policies in any case, so that a gateway without this client learns nothing from the time.
     let permitted = permit(view, &release, record);
+    let expires = fresh(view, request.issued, now)?;
+    check_form(&request.task).map_err(|what| refused(Reason::InvalidRequest, what))?;
     let tenant = view
         .tenant(&request.tenant)
         .ok_or_else(|| refused(Reason::NotServed, "this node does not serve the tenant"))?;

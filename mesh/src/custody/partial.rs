@@ -120,6 +120,7 @@ pub fn decide_quorum(
     record.tenant = Some(request.tenant);
     record.asker = Some(request.agent);
     record.key = Some(request.key);
+    record.version = request.version;
     record.receipt = VerifiedReceipt::of(request).map(|shown| shown.envelope);
     let decision = quorum(view, request, hybrid, remembered, now, &mut record);
     finish(decision, record)
@@ -168,9 +169,11 @@ fn quorum(
     now: Now,
     record: &mut AuditRecord,
 ) -> Result<PartialGrant, Refusal> {
-    let expires = fresh(view, request.issued, now)?;
     let asked = as_release(request, remembered);
-    let permitted = permit(view, &asked, record).map_err(|denied| refused(denied.cause, denied.text))?;
+    // This completes the record, so that a machine with a wrong clock still shows that it wants its key.
+    let permitted = permit(view, &asked, record);
+    let expires = fresh(view, request.issued, now)?;
+    let permitted = permitted.map_err(|denied| refused(denied.cause, denied.text))?;
     match &permitted.keyring.class {
         CustodyClass::Quorum => {}
         CustodyClass::Leased { .. } => {

@@ -32,7 +32,7 @@ pub use self::claim::{ExaminedClaim, Obstacle, examine, member};
 pub use self::sightings::MAX_GAP;
 pub(crate) use self::sightings::Sightings;
 pub use self::tally::ReportTally;
-pub use self::usage::observe;
+pub use self::usage::{observe, sign_of_life};
 use super::memory::CustodianMemory;
 use super::message::{RefusalCode, Verdict};
 use super::partial::{fresh, refusal};

@@ -86,12 +86,11 @@ impl LocalNode {
         Ok(Submitted { statements: id.into_iter().collect() })
     }
 
-    /// Returns true if no node has reported yet that the key of a destruction is needed.
-    fn is_unopposed(&self, state: &TenantState, destruction: &StatementId) -> bool {
-        let statement =
-            self.document_store.document(&state.tenant.into()).and_then(|held| held.graph().get(destruction));
-        let Some(Body::SetKeyState(change)) = statement.and_then(|statement| statement.body()) else { return false };
-        state.keys.get(&change.key).is_some_and(|key| key.unopposed_destructions().contains(destruction))
+    /// Returns true if nothing shows yet that the key or version of an erasure for lack of use is needed.
+    fn is_unopposed(&self, state: &TenantState, order: &StatementId) -> bool {
+        let statement = self.document_store.document(&state.tenant.into()).and_then(|held| held.graph().get(order));
+        let key = statement.and_then(|statement| state.keys.get(&statement.body()?.erased_key()?));
+        key.is_some_and(|key| key.is_unopposed(order))
     }
 
     /// Refuses a mark if its agent or the tenant has reached a limit. Each stays in the document.

@@ -246,7 +246,7 @@ fn unknown_denied_and_forbidden_agents_get_no_key() {
     expect(ReleaseRequest { version: Some(version), ..usual.clone() }, RefusalReason::NoVersion);
     let (key, keyring) = (fixture.key, fixture.keyring);
     for state in [KeyState::Suspended, KeyState::Deactivated, KeyState::Compromised, KeyState::Destroyed] {
-        let change = KeyStateChange { key, keyring, state };
+        let change = KeyStateChange { key, keyring, state, is_unused: false };
         fixture.tenant.sign("ann", &Body::SetKeyState(change));
         let reason = refused(fixture.node("n2").view(), &usual);
         assert_eq!(reason, RefusalReason::State(state).to_string());

@@ -5,7 +5,8 @@
 //! are open, and otherwise after some time. Without new statements, there is no block.
 //!
 //! Voters do not trust the leader. They refuse a block that is not due, that has a false time, or that leaves out what
-//! they have held for a while. After some seconds, the next voter leads.
+//! they have held for a while. What stops an erasure has to be in its final block, however briefly they have held it. After some
+//! seconds, the next voter leads.
 //!
 //! **Levels.** The first block, and one that raises the document's level, wait while a node of the document announces a
 //! lower level. A node that is down does not prevent a rise to [`BASE_LEVEL`], because every supported version has that.
@@ -35,7 +36,7 @@ const KNOWS_BLOCKS: Level = Level(2);
 const MIN_INTERVAL: Millis = Millis(100);
 /// Time after which a block is made even if nothing waits for its statements.
 const MAX_DELAY: Millis = Millis::seconds(600);
-/// Minimum time between two blocks that only end roles or approvals, of which there can be many.
+/// Minimum time between two blocks that only end roles or approvals or advance erasures, of which there can be many.
 const MIN_END_INTERVAL: Millis = Millis::seconds(10);
 /// Maximum time until a node computes again when a right ends, because wall clocks can be changed.
 const MAX_SLEEP: Millis = Millis::seconds(3600);
@@ -176,9 +177,9 @@ impl Blocks {
         let since = session.since;
         let Some(agreement) = document.blocks().agreement(&voters) else { return };
         let (due, raise) = self.block_due(node, document, since, cx.now.boot);
-        // A right ends with the first block after its end time.
+        // A right ends, and an erasure advances, with the first block after its time.
         let until = |end: WallTime| cx.now.boot.plus(Millis(end.0.saturating_sub(cx.now.wall.0)));
-        let end = document.blocks().next_end().map(|end| until(end).max(since.plus(MIN_END_INTERVAL)));
+        let end = document.next_timed_block().map(|end| until(end).max(since.plus(MIN_END_INTERVAL)));
         let at = due.into_iter().chain(end).min();
         let Some(session) = self.sessions.get_mut(&id) else { return };
         // Each voter must allow the first block itself. For later ones, it joins when another voter has proposed one that
@@ -381,14 +382,15 @@ impl VoteContext<'_> {
         }
         let held = self.session.awaited.iter().filter(|(_, since)| self.now.boot.since(**since) >= OMISSION_TOLERANCE);
         let held: Vec<StatementId> = held.map(|(id, _)| *id).collect();
-        let ends_right = self.document.blocks().next_end().is_some_and(|end| end <= time);
+        let is_timed = self.document.next_timed_block().is_some_and(|due| due <= time);
         // The last block itself can have completed a proposal, by adding an admin who had signed it, or by lowering the endorsements.
         let settles = || {
             let authority = self.document.authority();
             authority.has_late_restriction() || self.document.open_statements() == 0 && authority.has_late_agreement()
         };
-        let is_needed = self.raise.is_some() || ends_right || self.document.adds_to_blocks(block) || settles();
-        is_needed && (self.document.contains_all(block, &held) || mutant::is(Mutant::OmissionAccepted))
+        let is_needed = self.raise.is_some() || is_timed || self.document.adds_to_blocks(block) || settles();
+        let has_all = || self.document.contains_all(block, &held) && !self.document.omits_objection(block, time);
+        is_needed && (has_all() || mutant::is(Mutant::OmissionAccepted))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Erases ciphertexts that must not be read again, and confirms it.
 //!
-//! - The ciphertexts of a destroyed key are erased after a delay in which an admin can still cancel the destruction.
+//! - The ciphertexts of a destroyed key are erased once that is final: with a block, or below level 7 by this node's clock.
 //!   Until then, nodes fetch those that they lack, because all other nodes may leave (I11).
 //!   Each node confirms the erasure with a signed statement. One statement covers many keys, and there is at most one a
 //!   minute for a document.
@@ -31,7 +31,7 @@ const CONFIRM_INTERVAL: Millis = Millis::seconds(60);
 /// The ciphertexts that this node must erase later, and the erasures that it must confirm.
 #[derive(Debug, Default)]
 pub(crate) struct Erasures {
-    /// When the next ciphertexts of a document must be erased.
+    /// The documents with erasures that are not final, and when the clock decides the next one. That is never if blocks decide.
     due: BTreeMap<DocumentId, WallTime>,
     /// Destroyed keys with an erasure date later than any correct clock could have set, and when this node first saw
     /// them.
@@ -57,7 +57,10 @@ impl Erasures {
         // A waiting key can need further ciphertexts, such as a version from the other side of a partition.
         let may_need_more = |known: &TenantState| self.due.contains_key(&document) && known.block != tenant.block;
         if known.is_none_or(|known| {
-            !known.erases_as(tenant) || is_placed(known) != is_placed(tenant) || may_need_more(known)
+            !known.erases_as(tenant)
+                || known.level != tenant.level
+                || is_placed(known) != is_placed(tenant)
+                || may_need_more(known)
         }) {
             self.erase(node, document, tenant, cx);
         }
@@ -117,24 +120,26 @@ impl Erasures {
     /// Erases ciphertexts of keys whose destruction has waited long enough, and no others. Ciphertexts named by a
     /// statement that lost its authority are kept, because a disk may depend on them (I4).
     ///
-    /// An admin may have postdated the destruction, by mistake or to prevent it. If the date is certainly wrong, this
-    /// node counts the delay from when it first saw the destruction.
+    /// Where clocks decide, an admin may have postdated the destruction, by mistake or to prevent it. If the date is certainly
+    /// wrong, this node counts the delay from when it first saw the destruction.
     fn erase(&mut self, node: &mut LocalNode, document: DocumentId, tenant: &TenantState, cx: &mut Context<'_>) {
         if !node.document_store.document(&document).is_some_and(|known| known.authority().was_placed(&node.me)) {
             return;
         }
         let latest = cx.now.wall.plus(DESTROY_DELAY).plus(node.config.clock_tolerance);
         let (mut expired, mut revocable) = (Vec::new(), BTreeMap::new());
-        let mut next = None;
+        let (mut next, by_blocks) = (None, tenant.has(Rule::BLOCKS_DECIDE_ERASURES));
+        self.dated_ahead.retain(|(of, _), _| *of != document || !by_blocks);
         for (id, key) in tenant.destroyed() {
             let Some(after) = key.erase_after else { continue };
-            if after > cx.now.wall {
-                next = Some(next.unwrap_or(after).min(after));
+            if !tenant.is_erasure_final(after, cx.now.wall) {
+                let due = if by_blocks { WallTime(u64::MAX) } else { after };
+                next = Some(next.unwrap_or(due).min(due));
             }
-            if after > latest {
+            if after > latest && !by_blocks {
                 self.dated_ahead.entry((document, *id)).or_insert(cx.now.boot);
             }
-            if self.is_over(document, *id, after, cx.now) {
+            if self.is_over(tenant, *id, after, cx.now) {
                 expired.push(key);
                 let copies =
                     tenant.header_copies_of(*id, None).filter_map(|last| Some((last.ciphertext?, last.volume)));
@@ -207,9 +212,10 @@ impl Erasures {
     }
 
     /// Returns true if the delay of a destroyed key is over.
-    fn is_over(&self, document: DocumentId, key: KeyId, after: WallTime, now: Now) -> bool {
-        let received = self.dated_ahead.get(&(document, key));
-        now.wall >= after || received.is_some_and(|received| now.boot >= received.plus(DESTROY_DELAY))
+    fn is_over(&self, tenant: &TenantState, key: KeyId, after: WallTime, now: Now) -> bool {
+        let received = self.dated_ahead.get(&(tenant.tenant.into(), key));
+        tenant.is_erasure_final(after, now.wall)
+            || received.is_some_and(|received| now.boot >= received.plus(DESTROY_DELAY))
     }
 
     /// Confirms and erases what is due. A confirmation comes first, so it covers only what an earlier step has erased.
@@ -244,7 +250,7 @@ impl Erasures {
             return true;
         }
         let erased = tenant.destroyed().filter(|(key, destroyed)| {
-            let is_over = destroyed.erase_after.is_some_and(|after| self.is_over(id, **key, after, cx.now));
+            let is_over = destroyed.erase_after.is_some_and(|after| self.is_over(tenant, **key, after, cx.now));
             is_over
                 && !tenant.is_erased_by(key, &node.me)
                 && !destroyed.ciphertexts().any(|hash| node.document_store.has_blob(&id, &hash))

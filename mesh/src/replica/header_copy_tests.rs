@@ -108,7 +108,7 @@ fn a_destroyed_key_loses_its_copies_after_the_delay_and_no_ciphertext_before() {
         let change = HeaderChange { key, volume, agent, time, ciphertext };
         mesh.tenant.sign("n3", &Body::CopyHeader(SignedHeaderChange::sign(change, &invented)));
     }
-    let destroy = KeyStateChange { key: mesh.key, keyring: mesh.keyring, state: KeyState::Destroyed };
+    let destroy = KeyStateChange { key: mesh.key, keyring: mesh.keyring, state: KeyState::Destroyed, is_unused: false };
     mesh.tenant.propose_and_endorse(&["ann", "bob"], &Body::SetKeyState(destroy));
     mesh.agree_on_block(3);
 

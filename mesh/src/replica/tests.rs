@@ -226,7 +226,8 @@ fn a_tenants_document_is_shared_only_with_nodes_that_the_tenant_placed() {
 fn a_node_erases_a_destroyed_key_after_a_day_and_confirms_it_later() {
     let mut mesh = TestMesh::new();
     let (key, keyring) = (mesh.key, mesh.keyring);
-    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.tenant
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     mesh.agree_on_block(1);
     // This node has no share, so a jump of its clocks does not fence it.
     let mut node = mesh.node("n2");
@@ -243,11 +244,38 @@ fn a_node_erases_a_destroyed_key_after_a_day_and_confirms_it_later() {
 }
 
 #[test]
+fn at_level_7_a_node_erases_after_the_final_block_whatever_its_clock_says() {
+    let mut mesh = TestMesh::new();
+    let (key, keyring, hash) = (mesh.key, mesh.keyring, ciphertext_of_key(&mesh));
+    mesh.raise_to_level_4();
+    mesh.tenant.propose_and_endorse(&["ann", "bob"], &Body::AdoptLevel(LEVEL));
+    mesh.agree_on_block(4);
+    mesh.agree_on(5, BlockMessage::Raise { ballot: 0, level: LEVEL });
+    let change = KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false };
+    mesh.tenant.sign("ann", &Body::SetKeyState(change));
+    mesh.agree_on_block(6);
+    let (mut node, far) = (mesh.node("n2"), Millis(100 * DESTROY_DELAY.0));
+    let now = Now { wall: NOW.wall.plus(far), boot: NOW.boot.plus(far) };
+    for number in [7, 8] {
+        drop(node.step(now, &mut rng(), Input::Tick));
+        assert!(node.blob(&mesh.tenant.document(), &hash).is_some(), "before block {number}");
+        let known = mesh.tenant.statements().len();
+        mesh.tenant.wait(DESTROY_DELAY);
+        mesh.agree_on_block(number);
+        let statements = mesh.tenant.statements()[known..].iter().map(|one| one.bytes().to_vec()).collect();
+        let input = Input::Submit { statements, blobs: Vec::new(), reply: ReplyTo(1) };
+        reply(node.step(now, &mut rng(), input)).expect("accepted");
+    }
+    assert!(node.blob(&mesh.tenant.document(), &hash).is_none());
+}
+
+#[test]
 fn a_node_fetches_a_destroyed_key_only_until_its_erasure() {
     let mut mesh = TestMesh::new();
     let (key, keyring, document) = (mesh.key, mesh.keyring, mesh.tenant.document());
     let hash = ciphertext_of_key(&mesh);
-    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.tenant
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     mesh.agree_on_block(1);
     let blobs: Vec<Vec<u8>> = mesh.blobs.drain(..).map(|(_, bytes)| bytes).collect();
     let mut node = mesh.node("n2");
@@ -269,7 +297,8 @@ fn a_node_fetches_a_destroyed_key_only_until_its_erasure() {
 fn a_destroyed_key_counts_as_missing_only_while_it_can_be_saved() {
     let mut mesh = TestMesh::new();
     let (key, keyring, tenant, hash) = (mesh.key, mesh.keyring, mesh.tenant_id(), ciphertext_of_key(&mesh));
-    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.tenant
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     mesh.agree_on_block(1);
     mesh.blobs.retain(|(stored, _)| *stored != hash);
     let mut node = mesh.node("n2");
@@ -302,7 +331,8 @@ fn a_damaged_ciphertext_counts_as_missing_before_and_after_a_restart() {
 fn a_node_from_a_backup_erases_no_key_before_the_tenant_places_it() {
     let mut mesh = TestMesh::new();
     let (key, keyring) = (mesh.key, mesh.keyring);
-    mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    mesh.tenant
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     mesh.agree_on_block(1);
     let later = Now { wall: NOW.wall.plus(DESTROY_DELAY), boot: NOW.boot.plus(DESTROY_DELAY) };
     let erases = |node: &str| {
@@ -381,7 +411,7 @@ fn a_refused_change_of_a_key_is_not_stored_so_it_cannot_count_later() {
     let revocation = RoleRevocation { principal: who("gateway"), role: Role::KeyMaker, scope };
     mesh.tenant.sign("ann", &Body::RevokeGrant(revocation));
     let attributes = Body::SetAttributes(NewAttributes { key, keyring, record: BlobHash::of(b"content") });
-    let state = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated });
+    let state = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated, is_unused: false });
     for body in [&another_version(&mesh), &attributes, &state] {
         let result = change_key(&mesh, "gateway", mesh.tenant.heads(), body);
         assert_eq!(result, (Err(Code::NotAuthorised), false), "{}", body.kind());

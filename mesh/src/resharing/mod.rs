@@ -96,8 +96,9 @@ impl Resharing {
         let (mut due, mut waiting) = (Vec::new(), BTreeSet::new());
         for document in node.document_store.all() {
             let Some(tenant) = document.tenant().filter(|tenant| !node.is_fenced(&tenant.tenant)) else { continue };
-            let is_erasable =
-                |root: &Root| is_erasure_due(root, cx.now.wall) && !unconfirmed_erasures(root, &node.me).is_empty();
+            let is_erasable = |root: &Root| {
+                is_erasure_due(tenant, root, cx.now.wall) && !unconfirmed_erasures(root, &node.me).is_empty()
+            };
             if tenant.roots.values().any(is_erasable) {
                 waiting.insert(tenant.tenant);
             }
@@ -422,7 +423,7 @@ impl Resharing {
         let shares: Vec<Slot> = node.shares.keys().filter(is_its_share).copied().collect();
         let silent = unconfirmed_erasures(root, &node.me);
         let is_done = keys.is_empty() && shares.is_empty() && silent.is_empty();
-        if is_done || !is_erasure_due(root, cx.now.wall) || !tenant.may_erase_root(root) {
+        if is_done || !is_erasure_due(tenant, root, cx.now.wall) || !tenant.may_erase_root(root) {
             return;
         }
         self.sessions.retain(|of, _| of.root != root.id);
@@ -499,8 +500,8 @@ impl Resharing {
 }
 
 /// Returns true if a root is retired, and the time is over for which custodians keep its shares in any case.
-fn is_erasure_due(root: &Root, now: WallTime) -> bool {
-    root.retired && root.erase_after.is_some_and(|after| after <= now)
+fn is_erasure_due(tenant: &TenantState, root: &Root, now: WallTime) -> bool {
+    root.retired && root.erase_after.is_some_and(|after| tenant.is_erasure_final(after, now))
 }
 
 /// Returns the epochs of a retired root in which this node had a share, as long as it has not confirmed that it erased it.

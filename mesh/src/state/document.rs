@@ -6,6 +6,7 @@
 mod archiving;
 mod changes;
 mod deleted_keys;
+mod erasures;
 mod forgetting;
 mod loading;
 mod restoring;

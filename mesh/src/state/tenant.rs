@@ -18,7 +18,7 @@
 //! | What may the holder of a role read? | `visibility` |
 //! | Which instance belongs to which key? | `enrolments` |
 //! | Which machine owns, borrows or inherits a key? | `owners`, `tenures` |
-//! | Which destructions stop when a key is needed? | `unused` |
+//! | Which erasures are final, and which stop when a key is needed? | `erasures`, `unused` |
 //! | When does a key expire, and which keys are too old? | `expiries`, `ages` |
 //! | What do gateways and agents store? | `clients`, `attributes`, `header_copies` |
 //! | Which machines enrol without tickets, until when, and which keys did they create? | `fleets`, `members`, `key_votes` |
@@ -106,6 +106,7 @@ use serialise::as_pairs;
 pub(super) use serialise::is_default;
 
 pub use super::admins::Admin;
+pub use super::authority::{DESTROY_DELAY, ERASURE_NOTICE};
 pub use ages::WARNING_PERIOD;
 pub use approvals::{ApprovalDecision, Approvals, Opening};
 pub use by_root::ByRoot;
@@ -121,7 +122,7 @@ pub use generations::{GenerationState, RotationDue};
 pub use header_copies::{HeaderCopies, StoredHeader};
 pub(crate) use histories::Histories;
 pub use histories::History;
-pub use keys::{DESTROY_DELAY, Key, KeyVersion};
+pub use keys::{Key, KeyVersion};
 pub use masks::{EditionDelay, Weakening};
 pub use quotas::QuotaExceeded;
 pub use recovery_sets::{DealtSharing, Drill, RecoverySet, Unrecoverable};
@@ -133,10 +134,6 @@ pub use roots::{Root, RootCommittee, ServedTerm};
 pub(crate) use tenures::Tenure;
 pub(in crate::state) use update::FoldCache;
 pub use visibility::launcher_scope;
-
-/// Cancelling a destruction is possible until this long before the erasure, so that every node receives the
-/// cancellation in time.
-pub const CANCEL_BEFORE: Millis = Millis::seconds(3600);
 
 /// A namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -344,6 +341,9 @@ pub struct TenantState {
     /// The time of the last block.
     #[serde(skip)]
     pub last_block: WallTime,
+    /// The time of the block since which blocks decide erasures.
+    #[serde(skip)]
+    blocks_erase_since: Option<WallTime>,
     /// The level whose rules apply, once a block has raised it.
     #[serde(skip_serializing_if = "is_default")]
     pub level: Option<Level>,
@@ -579,7 +579,7 @@ impl TenantState {
 
     /// Like [`TenantState::revocable_blobs`], but without the keys that are erased by `now`.
     pub fn blobs_revocable_at(&self, now: WallTime) -> BTreeSet<BlobHash> {
-        let waiting = self.destroyed().filter(|(_, key)| key.erase_after > Some(now));
+        let waiting = self.destroyed().filter(|(_, key)| !self.is_erased(key, now));
         waiting.flat_map(|(id, _)| self.revocable_blobs_of(id)).collect()
     }
 

@@ -13,7 +13,7 @@
 //! | `POST /v1/check-evidence` | [`CheckEvidence`] | [`EvidenceAccepted`] |
 //! | `GET /v1/sealing-keys` | | [`crate::fleet::SealingKeys`] |
 //! | `POST /v1/release` | [`Release`] | [`Released`] |
-//! | `POST /v1/renew` | [`Renew`] | [`Renewed`] |
+//! | `POST /v1/renew` | [`Renew`], [`RenewQuery`] | [`Renewed`] |
 //! | `POST /v1/header-copies` | [`crate::header_copy::StoreHeaderCopy`] | [`Submitted`] |
 //! | `POST /v1/header-copies/find` | [`crate::header_copy::FindHeaderCopies`] | [`crate::header_copy::HeaderCopies`] |
 //! | `POST /v1/quorum-release` | [`QuorumRelease`] | [`QuorumReleased`] |
@@ -39,6 +39,7 @@ use serde::{Deserialize, Serialize};
 use crate::audit::{AuditKind, AuditRecord, Outcome};
 use crate::body::{EpochRef, HardwareTerm, InstanceFacts, NodeCard, Scope, VerifiedBackup};
 use crate::codec::{base64, base64_list};
+use crate::error::{Code, WireError};
 use crate::ids::{
     BlobHash, DocumentId, KeyId, KeyringId, MeshId, NodeId, PrincipalId, RequestId, RootId, StatementId, TenantId,
     VersionId,
@@ -229,6 +230,38 @@ pub struct Renew {
     pub tenant: TenantId,
     /// At most [`crate::limits::RENEWAL_KEYS`] keys.
     pub keys: Vec<KeyId>,
+}
+
+/// The query of a [`Renew`]. It names the versions of those keys that the machine uses, so that they do not end for lack of use.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RenewQuery {
+    /// At most [`crate::limits::RENEWAL_VERSIONS`] ids, separated by commas.
+    versions: Option<String>,
+}
+
+impl RenewQuery {
+    /// Returns the path of a renewal that names these versions.
+    pub fn path(versions: &[VersionId]) -> String {
+        let ids = versions.iter().take(crate::limits::RENEWAL_VERSIONS).map(VersionId::to_string);
+        match versions {
+            [] => "/v1/renew".to_owned(),
+            _ => format!("/v1/renew?versions={}", ids.collect::<Vec<_>>().join(",")),
+        }
+    }
+
+    /// Returns the versions.
+    ///
+    /// # Errors
+    /// [`Code::Malformed`] for an invalid id, and [`Code::TooLarge`] for too many.
+    pub fn versions(&self) -> Result<Vec<VersionId>, WireError> {
+        let (ids, most) = (self.versions.iter().flat_map(|all| all.split(',')), crate::limits::RENEWAL_VERSIONS);
+        if ids.clone().count() > most {
+            return Err(WireError::new(Code::TooLarge, format!("a renewal may name at most {most} versions")));
+        }
+        let parsed = ids.map(VersionId::from_text).collect::<Result<_, _>>();
+        parsed.map_err(|error| WireError::new(Code::Malformed, format!("the query's versions: {error}")))
+    }
 }
 
 /// The agent's access to each requested key, as this node evaluates it.

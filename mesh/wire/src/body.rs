@@ -43,8 +43,8 @@ pub use instance::{
 };
 pub use issuer::{Issuer, IssuerKeys, KeyAddress, LoginRule, TokenRule};
 pub use key::{
-    CustodyClass, Deactivations, Generation, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewGeneration, NewKey,
-    NewKeyring, NewVersion, WrappedVersion, key_id, keyring_id,
+    CustodyClass, Deactivations, Ending, Generation, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewGeneration,
+    NewKey, NewKeyring, NewVersion, VersionEnd, WrappedVersion, key_id, keyring_id,
 };
 pub use mask::{EnvelopeRef, HybridGeneration, MaskScope, RecoveryShares, SetMessage, SetStatement};
 pub use owner::{Owner, OwnerChange};
@@ -357,9 +357,10 @@ pub enum Body {
     #[n(107)]
     LendKey(#[n(0)] Loan),
     /// Declares that these destructions by the same author rest only on a lack of use, so that a [`Body::ReportNeed`] stops them.
+    /// From level 7 on, a destruction says that itself.
     #[n(108)]
     DeclareUnused(#[n(0)] Vec<StatementId>),
-    /// Reports that the key of this destruction is needed: its owner has asked for it, or a member has proved its disk.
+    /// Reports that a machine needs the key or version that this statement destroys or ends.
     #[n(109)]
     ReportNeed(#[n(0)] StatementId),
     /// Reports that another machine than its owner gets this key.
@@ -373,6 +374,9 @@ pub enum Body {
     /// that, by naming no time.
     #[n(112)]
     WaiveBackup(#[n(0)] Option<WallTime>),
+    /// Proposes to end a version of a key. Takes effect by endorsements, and becomes final like an erasure.
+    #[n(113)]
+    EndVersion(#[n(0)] VersionEnd),
 }
 
 /// A person who signs statements.

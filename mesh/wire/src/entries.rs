@@ -333,6 +333,9 @@ pub struct KeyEntry {
     /// The time at which the ciphertexts will be erased, if the key is being destroyed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erase_after: Option<WallTime>,
+    /// True if a block has made that erasure final. Below level 7, only the time decides.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub erasure_is_final: bool,
     /// The time after which the key is not released. Its keyring can expire earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<WallTime>,
@@ -370,6 +373,9 @@ pub struct VersionEntry {
     pub wrapped: WrappedVersion,
     /// The time of creation, according to the author.
     pub time: WallTime,
+    /// The progress of its end, if admins have decided on that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ending: Option<crate::body::Ending>,
     /// The height of the statement that created the version. It decides between versions with the latest possible time.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub height: u64,

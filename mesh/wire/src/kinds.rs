@@ -27,7 +27,7 @@ use crate::body::{
     BlockMessage, Body, ChangeProposal, CustodyClass, DenialWaiver, EnvelopeRef, EpochMessage, EvidenceKind, KeyState,
     NewKey, NewKeyring, NewVersion, OwnKey, Role, Scope,
 };
-use crate::ids::{BlobHash, PrincipalId, StatementId};
+use crate::ids::{BlobHash, KeyId, PrincipalId, StatementId};
 use crate::suite::Level;
 
 pub(crate) use properties::Properties;
@@ -159,6 +159,7 @@ impl Body {
             Self::WaiveProof(_)       => ("waive-proof",          7, Endorsed, AtOnce,    Pivotal, Instances),
             Self::WaiveBackup(None)   => ("waive-backup",         7, Single,   Restricts, Pivotal, Rules),
             Self::WaiveBackup(_)      => ("waive-backup",         7, Endorsed, AtOnce,    Pivotal, Rules),
+            Self::EndVersion(end)     => ("end-version",          7, Endorsed, WhenFinal, Pivotal, Key(end.key)),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -291,6 +292,7 @@ impl Body {
 
             Self::WaiveProof(_)        => (suspended, ends,  no,  TenantAdmin, Always),
             Self::WaiveBackup(_)       => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::EndVersion(_)        => (suspended, ends,  no,  TenantAdmin, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -338,6 +340,7 @@ impl Body {
             },
             Self::Approve(approval) if approval.request.is_some() => Level(3),
             Self::CreateKey(new) if new.owner.is_some() => Level(5),
+            Self::SetKeyState(change) if change.is_unused => Level(7),
             Self::VoteKey(vote) if vote.own.as_ref().is_some_and(OwnKey::needs_level_7) => Level(7),
             _ if self.envelope().is_some() => Level(4),
             Self::NameHolders(set) if set.holders.iter().any(|holder| holder.card.is_some()) => Level(6),
@@ -413,6 +416,33 @@ impl Body {
     /// Returns true if the voters make the statement final soon.
     pub fn is_urgent(&self) -> bool {
         self.restricts() || matches!(self, Self::VoteTransfer(_) | Self::DeclareUnused(_) | Self::ReportNeed(_))
+    }
+
+    /// Returns the key that the statement destroys, or of which it ends a version.
+    pub fn erased_key(&self) -> Option<KeyId> {
+        match self {
+            Self::SetKeyState(change) if change.state == KeyState::Destroyed => Some(change.key),
+            Self::EndVersion(end) => Some(end.key),
+            _ => None,
+        }
+    }
+
+    /// Returns true if the statement destroys a key or ends a version only for lack of use.
+    pub fn is_for_lack_of_use(&self) -> bool {
+        match self {
+            Self::SetKeyState(change) => change.state == KeyState::Destroyed && change.is_unused,
+            Self::EndVersion(end) => end.is_unused,
+            _ => false,
+        }
+    }
+
+    /// Returns true if the statement assigns or lends a key to a machine.
+    pub fn gives_key(&self) -> bool {
+        match self {
+            Self::SetOwner(change) => change.owner.is_some(),
+            Self::LendKey(loan) => loan.until.0 > 0,
+            _ => false,
+        }
     }
 
     /// Returns true if suspended admins can support the statement.
@@ -597,6 +627,7 @@ impl Body {
             | Self::ReportUse(_)
             | Self::WaiveProof(_)
             | Self::WaiveBackup(_)
+            | Self::EndVersion(_)
             | Self::SetExpiry(_)
             | Self::ConfirmErasure(_)
             | Self::VerifyBackup(_)

@@ -88,6 +88,8 @@ pub(crate) const CLAIM_BYTES: usize = 512;
 pub const MEASURED: usize = 16;
 /// Keys of one renewal.
 pub const RENEWAL_KEYS: usize = 128;
+/// Versions that one renewal names as used.
+pub const RENEWAL_VERSIONS: usize = 512;
 /// The time for which a signed request is valid, in milliseconds.
 pub const REQUEST_LIFE_MS: u64 = 60 * 1000;
 

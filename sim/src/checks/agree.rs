@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use keymesh_advisor::materialise::{Field, Materialised};
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Client, GenerationState, PolicyHead, Root, RootCommittee, TenantState};
 use keymesh_mesh::state::{DocumentState, halts};
-use keymesh_wire::body::{CommitteeSpec, GenerationRef, Named, Scope};
+use keymesh_wire::body::{CommitteeSpec, Ending, GenerationRef, Named, Scope};
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, RootId, StatementId};
 use keymesh_wire::receipt::DetectedFork;
 
@@ -121,6 +122,7 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
         let newest = key.newest().map(|newest| newest.wrapped.version);
         let sealed_to = key.newest().map(|newest| newest.wrapped.sealed_to(key.keyring));
         let author = key.newest().and_then(|newest| newest.author);
+        let is_erased = state.has(Rule::BLOCKS_DECIDE_ERASURES) && state.is_erased(key, state.last_block);
         let (keyring, state, attributes) = (key.keyring, key.state, key.attributes);
         (
             *id,
@@ -131,6 +133,10 @@ fn tenant(found: &mut Vec<String>, facts: &Facts, state: &TenantState) {
                 sealed_to,
                 author,
                 state,
+                is_erased,
+                ended: Vec::from_iter(
+                    key.versions.iter().filter(|one| one.ending == Some(Ending::Final)).map(|one| one.wrapped.version),
+                ),
                 attributes,
                 owner: key.owner.as_deref().cloned(),
                 loans: key.tenure.as_ref().map(|tenure| tenure.loans.clone()).unwrap_or_default(),

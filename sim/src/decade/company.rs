@@ -105,6 +105,16 @@ impl Company {
         self.settle()
     }
 
+    /// Lets a day pass until a block announces the erasures, and another until one makes them final.
+    pub(super) fn wait_for_erasures(&mut self) -> Result<(), Failure> {
+        self.wait(2)?;
+        let now = self.now();
+        self.wait_for("the announcement of erasures", |tenant| {
+            tenant.next_erasure_block().is_none_or(|due| due > now)
+        })?;
+        self.wait(1)
+    }
+
     /// Enrols new machines.
     pub(super) fn enrol(&mut self, count: usize) -> Result<(), Failure> {
         let new: Vec<EnrolmentVote> = (0..count).map(|_| self.new_machine()).collect();
@@ -206,8 +216,9 @@ impl Company {
 
     /// Destroys keys, and returns the ids of the proposals.
     pub(super) fn destroy_keys(&mut self, keyring: KeyringId, keys: &[KeyId]) -> Result<Vec<StatementId>, Failure> {
-        let destroy =
-            |key: &KeyId| Body::SetKeyState(KeyStateChange { key: *key, keyring, state: KeyState::Destroyed });
+        let destroy = |key: &KeyId| {
+            Body::SetKeyState(KeyStateChange { key: *key, keyring, state: KeyState::Destroyed, is_unused: false })
+        };
         self.change(keys.iter().map(destroy).collect())
     }
 

@@ -64,7 +64,7 @@ pub(super) fn year(
     row(company, "machines ended", launched.len())?;
     let keys: Vec<KeyId> = launched.iter().map(|(_, key)| *key).collect();
     keys.chunks(TOGETHER).try_for_each(|keys| paced(company).destroy_keys(keyring, keys).map(drop))?;
-    company.wait(2)?;
+    company.wait_for_erasures()?;
     company.wait_for("the erasure of all keys", |tenant| keys.iter().all(|key| tenant.erased_by(key).len() == 3))?;
     row(company, "keys destroyed", launched.len())?;
     check_former_member(company, &launched[0].0)

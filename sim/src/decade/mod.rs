@@ -192,7 +192,7 @@ fn objects(company: &mut Company, parts: usize, weigh: Weigh, print: &mut impl F
     row("live key", before_keys, measure(company)?);
     let proposals =
         keys.iter().map(|keys| paced(company).destroy_keys(keyring, keys)).collect::<Result<Vec<_>, _>>()?;
-    company.wait(2)?;
+    company.wait_for_erasures()?;
     let last = keys.concat();
     company.wait_for("the erasure of all keys", |tenant| last.iter().all(|key| tenant.erased_by(key).len() == 3))?;
     // A few statements confirm many erasures, so they stay in memory until there are enough others to archive.

@@ -51,6 +51,8 @@ pub struct Settled {
     pub is_at_level_5: bool,
     pub is_at_level_6: bool,
     pub is_at_level_7: bool,
+    /// The number of the block that raised the document to level 7.
+    pub raised_to_level_7: Option<usize>,
     /// The number of the last block that was settled below level 6.
     pub raised_to_level_6: usize,
     /// The committees that agree on the next block.
@@ -446,6 +448,7 @@ fn settle(log: &StatementLog, block: usize, last: Option<&Arc<Settled>>) -> Sett
         raised(log, block) >= Some(Level(6)) && after(log, &next, |rights| rights.has_adopted(Level(6)));
     next.is_at_level_7 |=
         raised(log, block) >= Some(Level(7)) && after(log, &next, |rights| rights.has_adopted(Level(7)));
+    next.raised_to_level_7 = next.raised_to_level_7.or(next.is_at_level_7.then_some(number));
     if new.iter().any(|place| matches!(log.body(*place), Some(Body::VoteTransfer(_)))) {
         let roots = after(log, &next, |rights| Facts::roots_of(log, rights));
         let committees = roots.values().filter(|root| root.live).flat_map(|root| &root.committees);

@@ -2,6 +2,7 @@
 //! own simple rule.
 
 mod effects;
+mod erasures;
 pub mod fleets;
 mod heirs;
 mod keys;
@@ -59,6 +60,10 @@ pub struct Key {
     /// The author of the newest version.
     pub author: Option<PrincipalId>,
     pub state: KeyState,
+    /// True if a block has made its erasure final.
+    pub is_erased: bool,
+    /// The versions that have ended one by one.
+    pub ended: Vec<VersionId>,
     /// The ciphertext of its attributes.
     pub attributes: Option<BlobHash>,
     pub owner: Option<Owner>,

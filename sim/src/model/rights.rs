@@ -86,6 +86,7 @@ fn needs(body: &Body) -> Needs {
         | Body::ProposeChange(_)
         | Body::SetName(_)
         | Body::ReplaceAgents(_)
+        | Body::EndVersion(_)
         | Body::AddClient(_) => Needs::AsMany,
         Body::SetKeyState(change) if change.state == KeyState::Destroyed => Needs::AsMany,
         Body::WaiveProof(waiver) if waiver.until.is_some() => Needs::AsMany,

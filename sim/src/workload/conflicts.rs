@@ -55,8 +55,14 @@ impl Run {
                 // Not one of the first keys, so that agents can be served in the end.
                 let known = self.tenants[tenant].keys.get(4)?.clone();
                 self.state(node, tenant)?.keys.get(&known.key)?;
-                let change =
-                    |state| Body::SetKeyState(KeyStateChange { key: known.key, keyring: known.keyring, state });
+                let change = |state| {
+                    Body::SetKeyState(KeyStateChange {
+                        key: known.key,
+                        keyring: known.keyring,
+                        state,
+                        is_unused: false,
+                    })
+                };
                 let pairs = [
                     (KeyState::Suspended, KeyState::Deactivated),
                     (KeyState::Compromised, KeyState::Deactivated),

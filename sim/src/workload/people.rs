@@ -314,7 +314,7 @@ impl Run {
         self.say(
             tenant,
             node,
-            &Body::SetKeyState(KeyStateChange { key, keyring, state }),
+            &Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false }),
             Vec::new(),
             FollowUp::Nothing,
         );
@@ -637,7 +637,8 @@ impl Run {
         if self.state(node, tenant).is_none_or(|state| !state.keys.contains_key(&known.key)) {
             return;
         }
-        let change = KeyStateChange { key: known.key, keyring: known.keyring, state: KeyState::Destroyed };
+        let change =
+            KeyStateChange { key: known.key, keyring: known.keyring, state: KeyState::Destroyed, is_unused: false };
         let body = Body::SetKeyState(change);
         let tenancy = &self.tenants[tenant];
         let signers: Vec<&Signer> = tenancy.admins.iter().collect();

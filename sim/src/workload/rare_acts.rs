@@ -3,6 +3,7 @@
 //! They happen in the first tenant after the mesh has recovered, while Byzantine nodes still attack. All that they turn on stays on
 //! during the disasters. They draw from a separate stream, so the run before them is the same as without them.
 
+use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{
     Body, Deactivations, KeyState, KeyStateChange, MaxAge, Named, Quota, Renaming, Role, RoleRevocation, Scope,
 };
@@ -77,14 +78,38 @@ impl Run {
             self.pass(2_000);
             self.world.check_states();
         }
-        // Nodes erase a key a day after its block. No disaster may follow, because the checks assume that daily limits never reset.
+        // An erasure is announced a day after its order, and final an hour later. No disaster may follow, because the checks assume
+        // that daily limits never reset.
         if self.scenario.disasters.is_empty() && self.world.violations().is_empty() {
             self.world.trace.note(self.world.at(), "all nodes sleep for a day");
             self.sleep(25 * 3_600_000);
-            self.pass(60_000);
+            self.pass(30_000);
+            self.world.check_states();
+            self.cancel_late()?;
+            self.sleep(3_600_000);
+            self.pass(90_000);
             self.world.check_states();
         }
         Ok(())
+    }
+
+    /// Sometimes cancels an erasure after an outage that has outlasted its deadline. At level 7, that still saves the key.
+    fn cancel_late(&mut self) -> Step {
+        let Some(node) = self.prepare()?.filter(|_| draw::chance(&mut self.world.rng, 500)) else { return Ok(()) };
+        let state = self.tenant_at(node)?;
+        let mut waiting = state.destroyed().filter(|(_, key)| !state.is_erased(key, state.last_block));
+        let Some((key, _)) = waiting.next().filter(|_| state.has(Rule::BLOCKS_DECIDE_ERASURES)) else { return Ok(()) };
+        let (key, document) = (*key, self.document());
+        let held = self.world.node(node).replica().and_then(|replica| replica.document(&document));
+        let statements = held.into_iter().flat_map(|held| held.graph().entries().iter().map(|entry| &entry.statement));
+        let orders = statements.filter(|one| one.body().and_then(Body::erased_key) == Some(key));
+        let lift = Body::Lift(orders.map(CheckedStatement::id).collect());
+        drop(waiting);
+        self.decide(node, document, &lift)?;
+        self.count("erasures cancelled after their deadline");
+        self.wait_for_tenant(node, "a cancelled key returns", |state| {
+            state.keys.get(&key).is_some_and(|key| key.state != KeyState::Destroyed)
+        })
     }
 
     /// Sets limits that no run reaches, requires backups and several endorsements, accepts a provider, and renames a namespace.
@@ -118,7 +143,7 @@ impl Run {
         let (user, document) = (Signer::new("max", &mut self.world.rng), self.document());
         let (principal, role, scope) = (user.identity.principal(), Role::KeyMaker, Scope::Keyring(keyring));
         self.decide(node, document, &role_given(self.state(node, TENANT), principal, user.name, role, scope))?;
-        let body = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated });
+        let body = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated, is_unused: false });
         let deactivation = self.settle(node, document, &self.world.sign_together(node, document, &[&user], &body))?;
         self.decide_alone(node, &Body::RevokeGrant(RoleRevocation { principal, role, scope }))?;
         self.decide(node, document, &Body::UndoDeactivations(Deactivations::new(principal, vec![deactivation])))?;

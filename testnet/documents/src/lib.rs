@@ -3,6 +3,7 @@
 //! The crate does not depend on the core, so that tests inside the core can use it, too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use keymesh_wire::body::*;
 use keymesh_wire::envelope::Verified;
@@ -20,10 +21,11 @@ use sha2::{Digest, Sha256};
 pub const NODES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
 /// A document under construction, with statements of several authors.
+#[derive(Clone)]
 pub struct DocumentBuilder {
     document: DocumentId,
     genesis: StatementId,
-    people: BTreeMap<String, Identity>,
+    people: BTreeMap<String, Arc<Identity>>,
     statements: Vec<CheckedStatement>,
     time: u64,
 }
@@ -237,7 +239,7 @@ impl DocumentBuilder {
     /// Signs a statement whose author has seen only `parents` and their ancestors.
     pub fn sign_after(&mut self, author: &str, parents: &[StatementId], body: &Body) -> StatementId {
         self.time += 1;
-        let identity = self.people.entry(author.to_owned()).or_insert_with(|| identity(author));
+        let identity = self.people.entry(author.to_owned()).or_insert_with(|| Arc::new(identity(author)));
         let statement = signed(identity, body, Some(self.document), parents.to_vec(), self.time);
         self.add(statement)
     }

@@ -36,8 +36,6 @@ pub(crate) struct Model {
     pub second_tenant: Option<String>,
     pub has_two_committees: bool,
     pub has_clients: bool,
-    /// True if admins gave up the clients' keys, so that their keyrings cannot be used again.
-    pub gave_up_clients: bool,
     pub has_fleet: bool,
     /// The machines of the fleet, by number.
     pub members: BTreeMap<u32, Member>,
@@ -47,6 +45,8 @@ pub(crate) struct Model {
     pub backup: Option<Box<Backup>>,
     /// The number of days that have passed.
     pub day: u64,
+    /// The paths of the destroyed keys whose deadline has passed.
+    pub(crate) announced: BTreeSet<String>,
     /// The last day on which someone tried to verify a backup.
     pub verified_on: Option<u64>,
 }
@@ -215,23 +215,19 @@ impl Model {
         self.roots.iter().find(|root| !root.is_replaced).expect("every look at the roots checks that there is one")
     }
 
-    /// Lets days pass, in which nodes erase the keys whose destruction was endorsed by name.
+    /// Lets days pass without blocks. The next block announces the erasure of keys that admins destroyed by name, or makes it final.
     pub(crate) fn pass(&mut self, days: u64) {
         self.day += days;
-        for key in self.keys.values_mut().filter(|key| key.state == KeyState::Doomed) {
-            key.state = KeyState::Erased;
+        for (path, key) in self.keys.iter_mut().filter(|(_, key)| key.state == KeyState::Doomed) {
+            if !self.announced.insert(path.clone()) {
+                key.state = KeyState::Erased;
+            }
         }
         self.forget_orphans();
     }
 
-    /// Gives up the gateway's clients and their data.
-    pub(crate) fn give_up_clients(&mut self) {
-        (self.has_clients, self.gave_up_clients) = (false, true);
-        self.data.retain(|_, data| matches!(data, Data::Machine(_)));
-    }
-
     /// Forgets the data whose machine or key no longer exists.
-    pub(crate) fn forget_orphans(&mut self) {
+    fn forget_orphans(&mut self) {
         self.data.retain(|_, data| {
             let Data::Machine(data) = data else { return true };
             let has_key = self.keys.get(&data.key).is_some_and(|key| key.state != KeyState::Erased);

@@ -122,8 +122,15 @@ impl World {
 
     fn suspend(&mut self, name: &str) -> KeyId {
         let key = self.tenant.id_of_key("ann", name);
-        self.tenant
-            .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring: self.keyring, state: KeyState::Suspended }));
+        self.tenant.sign(
+            "ann",
+            &Body::SetKeyState(KeyStateChange {
+                key,
+                keyring: self.keyring,
+                state: KeyState::Suspended,
+                is_unused: false,
+            }),
+        );
         key
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::fleets::rule_in_words;
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_mesh::state::tenant::CANCEL_BEFORE;
 use keymesh_wire::body::{KeyState, Loan, fleet_of_launcher};
 use keymesh_wire::disks::{DiskReport, DiskRequests, SeenClaim};
 use keymesh_wire::envelope::Verified;
@@ -98,9 +97,16 @@ impl WantedErasure {
         let asked: BTreeMap<&KeyId, &String> = answers.values().flat_map(|answer| &answer.doomed).collect();
         let erasures = asked.into_iter().filter_map(|(key, instance)| {
             let (erase_after, path) = (tenant.loaded_keys().get(key)?.erase_after?, key_path(tenant, key));
-            let cancel = (now.plus(CANCEL_BEFORE) < erase_after)
+            let cancel = tenant
+                .can_cancel_erasure(erase_after, now)
                 .then(|| format!("keymesh key destroy {path} --cancel --tenant {}", tenant.name()));
-            (now < erase_after).then(|| Self { key: *key, path, instance: instance.clone(), erase_after, cancel })
+            (!tenant.is_erasure_final(erase_after, now)).then(|| Self {
+                key: *key,
+                path,
+                instance: instance.clone(),
+                erase_after,
+                cancel,
+            })
         });
         erasures.collect()
     }
@@ -108,11 +114,11 @@ impl WantedErasure {
     pub(crate) fn describe(&self) -> String {
         let Self { path, instance, erase_after, cancel, .. } = self;
         let remedy = match cancel {
-            Some(command) => format!("until an hour before, admins can keep it: {command}"),
+            Some(command) => format!("admins can still keep it: {command}"),
             None => "it is too late to cancel that, so copy the data of open volumes".to_owned(),
         };
         printable(&format!(
-            "{} has asked for {path}, which nodes erase at {}; {remedy}",
+            "{} has asked for {path}, which nodes erase after {}; {remedy}",
             machine(instance),
             moment(*erase_after)
         ))

@@ -165,7 +165,7 @@ mod tests {
         let key = tenant.builder.key("gateway", keyring, name);
         tenant.builder.sign("gateway", &Body::SetAttributes(NewAttributes { key, keyring, record: blob(name) }));
         for &(author, state) in changes {
-            tenant.builder.sign(author, &Body::SetKeyState(KeyStateChange { key, keyring, state }));
+            tenant.builder.sign(author, &Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false }));
         }
         key
     }
@@ -191,7 +191,12 @@ mod tests {
         let listed = &InboxExcerpt::of(&document).deleted;
         assert_eq!((listed.len(), listed[0].keys, &*listed[0].examples[0]), (1, 1, "deleted"));
 
-        tenant.decide(&Body::SetKeyState(KeyStateChange { key: deleted, keyring, state: KeyState::Destroyed }));
+        tenant.decide(&Body::SetKeyState(KeyStateChange {
+            key: deleted,
+            keyring,
+            state: KeyState::Destroyed,
+            is_unused: false,
+        }));
         assert_eq!(counts(&tenant, 6, false), (0, 0));
         assert_eq!(InboxExcerpt::of(&tenant.document()).deleted, []);
     }
@@ -203,7 +208,12 @@ mod tests {
     }
 
     fn destruction(tenant: &TestFleet, key: KeyId) -> Body {
-        Body::SetKeyState(KeyStateChange { key, keyring: tenant.web.keyring, state: KeyState::Destroyed })
+        Body::SetKeyState(KeyStateChange {
+            key,
+            keyring: tenant.web.keyring,
+            state: KeyState::Destroyed,
+            is_unused: false,
+        })
     }
 
     #[test]

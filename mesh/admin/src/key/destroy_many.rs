@@ -1,11 +1,7 @@
 //! Proposes to destroy a list of keys as one change.
 
-use std::collections::BTreeSet;
-
-use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, KeyState, KeyStateChange};
-use keymesh_wire::ids::{KeyId, KeyringId, StatementId};
-use keymesh_wire::limits;
+use keymesh_wire::ids::{KeyId, KeyringId};
 use serde::Serialize;
 
 use crate::error::AdminError;
@@ -38,25 +34,20 @@ pub(super) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> 
         return Ok(Plan::done(ChangeOutcome::new(SentReport::default(), found.describe("")).facts(found)));
     }
     let mut changes = ChangeSet::on(tenant.held, tenant.doors, env.signer()?);
-    let destroy = |(key, keyring)| Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed });
-    let destructions = keys.into_iter().map(|key| changes.add(env, &destroy(key))).collect::<Result<Vec<_>, _>>()?;
+    let destroy = |(key, keyring)| {
+        Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: D::CAN_BE_NEEDED })
+    };
+    keys.into_iter().try_for_each(|key| changes.add(env, &destroy(key)).map(drop))?;
     // A single proposal needs no order, because the signatures under equal ones add up.
     let is_raced = changes.unsent().count() > 1;
-    let can_stop = D::CAN_BE_NEEDED && changes.held.tenant().has(Rule::DISKS_HAVE_SUCCESSORS);
-    let keys = &changes.held.tenant().keys;
-    let declared: BTreeSet<&StatementId> = keys.values().flat_map(|key| key.unopposed_destructions()).collect();
-    let undeclared: Vec<StatementId> =
-        destructions.into_iter().filter(|id| can_stop && !declared.contains(id)).collect();
-    for part in undeclared.chunks(limits::LIFT_TARGETS) {
-        changes.add(env, &Body::DeclareUnused(part.to_vec()))?;
-    }
     let mut loss = format!(
-        "A day after enough admins have agreed, nodes erase these keys. {} are then lost. Until an hour before: keymesh key \
-         destroy KEY --cancel",
+        "A day after enough admins have agreed, nodes erase these keys. {} are then lost. To keep one: keymesh key destroy \
+         KEY --cancel",
         D::LOST
     );
-    if can_stop {
-        loss += "\nUntil then, a key is only suspended if its unrevoked owner runs, or if a member or a permitted machine asks for it.";
+    if D::CAN_BE_NEEDED {
+        loss += "\nUntil then, a key is only suspended if its unrevoked owner runs, if a member or a permitted machine asks for it, or if \
+                 an admin proposes to assign or lend it.";
     }
     let changes = if is_raced { changes.raced() } else { changes };
     let draft = Draft::of(env, changes).warn(vec![found.describe("destroy"), loss.clone()]);

@@ -60,7 +60,9 @@ impl LeftOut {
             &mut self.of_machines
         } else if newest.is_some_and(|newest| newest.wrapped.origin.is_some()) {
             &mut self.imported
-        } else if newest.and_then(|newest| tenant.replaced_root_of(key, newest)).is_some_and(|root| root.ends_versions)
+        } else if newest
+            .and_then(|newest| tenant.replaced_root_of(key, newest))
+            .is_some_and(|root| tenant.ends_all_versions(root))
         {
             &mut self.would_end
         } else {

@@ -14,7 +14,9 @@ use keymesh_entries::revocations::effective_since;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Claim, Key};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{BlockMessage, BlockStatement, Body, CustodyClass, KeyState, Owner, Subject, key_id};
+use keymesh_wire::body::{
+    BlockMessage, BlockStatement, Body, CustodyClass, KeyState, Loan, Owner, OwnerChange, Subject, key_id,
+};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::limits::ENDED_ACCESS_INTERVAL;
 use keymesh_wire::time::{Millis, WallTime};
@@ -29,7 +31,7 @@ use crate::error::{AdminError, ErrorKind};
 use crate::plan::Plan;
 use crate::session::connect::FetchedTenant;
 use crate::session::env::Env;
-use crate::session::{clock, names};
+use crate::session::{clock, level_gate, names};
 use crate::text::Render;
 use crate::text::format::{count, printable};
 use crate::text::names::key_path;
@@ -74,6 +76,7 @@ pub fn find(env: &Env, age: Millis, keyring: Option<&str>) -> Result<Orphans, Ad
 /// Proposes to destroy the keys that [`find`] returns.
 pub fn destroy(env: &Env, age: Millis, keyring: Option<&str>) -> Result<Plan, AdminError> {
     let (found, tenant) = search(env, age, keyring)?;
+    level_gate::ensure_rule(tenant.held.tenant(), Rule::BLOCKS_DECIDE_ERASURES)?;
     destroy_many::propose(env, tenant, found)
 }
 
@@ -205,7 +208,7 @@ struct Doubts<'t> {
     /// The last request of each instance, for any key.
     last_seen: BTreeMap<&'t String, WallTime>,
     owners: Owners<'t>,
-    /// The keys with an assignment that is pending or newer than `cutoff`.
+    /// The keys with an assignment or a loan that is pending or newer than `cutoff`.
     assigned: BTreeSet<KeyId>,
     /// The keys of which the document would show every use by another machine.
     watched: BTreeSet<KeyId>,
@@ -225,10 +228,12 @@ impl<'t> Doubts<'t> {
             last_seen.entry(instance).and_modify(|last| *last = time.max(*last)).or_insert(time);
         }
         let assigned = document.graph().entries().iter().map(|entry| &entry.statement).filter_map(|statement| {
-            let Body::SetOwner(change) = statement.body()? else { return None };
+            let (Body::SetOwner(OwnerChange { key, .. }) | Body::LendKey(Loan { key, .. })) = statement.body()? else {
+                return None;
+            };
             let is_pending =
                 Proposal::find(document, &document.change_with(&statement.id()).unwrap_or(statement.id())).is_some();
-            (is_pending || statement.time() > cutoff).then_some(change.key)
+            (is_pending || statement.time() > cutoff).then_some(*key)
         });
         let former =
             former_nodes::of(document, tenant).into_iter().filter(|(node, _)| log.lacks_log(node, WallTime(0)));
@@ -285,7 +290,7 @@ impl<'t> Doubts<'t> {
         } else if self.tenant.belongs_to_client(id) || self.tenant.is_for_tang(&key.keyring, id) {
             Some("a client of gateways uses it".to_owned())
         } else if self.assigned.contains(id) || created > self.cutoff {
-            Some("it is new, or admins assigned it recently or propose to".to_owned())
+            Some("it is new, or admins assigned or lent it recently or propose to".to_owned())
         } else if self.watched.contains(id) && self.owners.are_complete(id) {
             None
         } else if self.log_lost >= Some(start) || self.tenant.nodes.keys().any(|node| self.log.lacks_log(node, start)) {

@@ -226,13 +226,17 @@ mod tests {
         tenant.make_block();
         let keyring = tenant.keyring();
         let [web, db] = ["web", "db"].map(|name| tenant.key("ann", keyring, name));
-        let suspend = |key| Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended });
+        let suspend =
+            |key| Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended, is_unused: false });
         tenant.sign("bob", &revoke("i-1"));
         tenant.sign("bob", &revoke("i-2"));
         tenant.sign("ann", &revoke("i-2"));
         tenant.sign("bob", &suspend(web));
         tenant.sign("bob", &suspend(db));
-        tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key: db, keyring, state: KeyState::Compromised }));
+        tenant.sign(
+            "ann",
+            &Body::SetKeyState(KeyStateChange { key: db, keyring, state: KeyState::Compromised, is_unused: false }),
+        );
         assert_eq!(
             of(&tenant, "bob"),
             (2, 1, 1),
@@ -260,7 +264,10 @@ mod tests {
         let keyring = tenant.keyring();
         let key = tenant.key("ann", keyring, "web");
         tenant.make_block();
-        let refusals = [revoke("i-1"), Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended })];
+        let refusals = [
+            revoke("i-1"),
+            Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended, is_unused: false }),
+        ];
         let first = refusals.iter().map(|refusal| tenant.sign("bob", refusal)).collect();
         let lift = tenant.sign("ann", &Body::Lift(first));
         tenant.sign("cem", &revoke("i-2"));

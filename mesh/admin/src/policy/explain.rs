@@ -16,7 +16,7 @@ use keymesh_entries::instances::is_spelt_like;
 use keymesh_mesh::policy::{Policy, PolicyRequest};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::{CANCEL_BEFORE, Root, RootState};
+use keymesh_mesh::state::tenant::{Root, RootState};
 use keymesh_wire::audit::{AuditRecord, Outcome};
 use keymesh_wire::body::{KeyState, Scope, Verdict};
 use keymesh_wire::ids::{KeyId, NodeId, StatementId};
@@ -558,7 +558,7 @@ fn by_state(
         _ => "",
     };
     let erasure = context.tenant().keys.get(&key).and_then(|key| key.erase_after);
-    let is_too_late = erasure.is_some_and(|time| time < context.now.plus(CANCEL_BEFORE));
+    let is_too_late = erasure.is_some_and(|time| !context.tenant().can_cancel_erasure(time, context.now));
     match refused {
         RefusalReason::MembershipEnded { .. }
         | RefusalReason::NoProof
@@ -725,7 +725,7 @@ fn by_key_state(state: KeyState, path: &str, once_final: &str) -> (&'static str,
         KeyState::Destroyed => (
             "being destroyed",
             vec![format!(
-                "cancel that, until an hour before it is erased{once_final}: keymesh key destroy {path} \
+                "cancel that, before it is erased{once_final}: keymesh key destroy {path} \
                  --cancel --as KEYFILE"
             )],
         ),

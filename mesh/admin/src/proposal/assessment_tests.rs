@@ -171,7 +171,10 @@ impl Scene {
                 "login-rule-narrows",
             ),
             (Body::SetOwner(OwnerChange { key, owner: Some(Owner::of(&member("i-2"))) }), "loan-stays loses-keys"),
-            (Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }), "owner-is-active"),
+            (
+                Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }),
+                "owner-is-active",
+            ),
             (Body::AddAdmin(person("dan")), ""),
         ]
     }

@@ -31,7 +31,7 @@ use crate::session::env::Env;
 use crate::session::names::{self, is_called, principal_names};
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Places;
-use crate::session::{abandoned_restores, generation};
+use crate::session::{abandoned_restores, generation, level_gate};
 use crate::tenant::displace::ensure_endorsable;
 use crate::text::Render;
 use crate::text::format::printable;
@@ -121,6 +121,10 @@ fn endorse_in_documents(
             ensure_endorsable(env, &changes.held.document, target)?;
             ensure_not_abandoned(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
+            if let Some(body) = body {
+                lift::ensure_in_time(&changes.held.document, body, env.now())?;
+                level_gate::ensure_stoppable(&changes.held.document, target, body)?;
+            }
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
             for warning in warnings[target].iter().filter(|warning| warning.needs_consent()) {
                 notes.push(printable(&format!("WARNING: {}: {warning}", short(target))));
@@ -601,7 +605,8 @@ mod tests {
         let mut tenant = TestDocument::tenant(2);
         tenant.make_block();
         let (key, keyring) = (KeyId::from_bytes([2; 32]), KeyringId::from_bytes([3; 32]));
-        let destruction = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed });
+        let destruction =
+            Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false });
         let (block, nodes) = (tenant.heads()[0], vec![key_of("n1").principal()]);
         let stale = tenant.sign("ann", &destruction);
         assert_eq!(warnings(&tenant, &stale), []);

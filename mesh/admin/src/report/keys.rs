@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, RotationDue};
-use keymesh_wire::body::{KeyOrigin, KeyState, Owner};
+use keymesh_wire::body::{Ending, KeyOrigin, KeyState, Owner};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, RootId, StatementId, VersionId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
@@ -211,6 +211,7 @@ impl DuplicateKeys {
 /// for existing data.
 fn version_state(key: &Key, version: &KeyVersion) -> &'static str {
     match key.state {
+        _ if version.ending == Some(Ending::Final) => "destroyed",
         KeyState::Active | KeyState::Suspended if key.newest() != Some(version) => "deactivated",
         state => state_word(state),
     }

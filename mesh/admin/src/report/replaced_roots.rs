@@ -8,7 +8,7 @@ use keymesh_wire::ids::{NodeId, PrincipalId, RootId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::old_versions::{OldVersions, old_versions};
+use super::old_versions::{MAX_NAMED, OldVersions, WantedVersion, are_all_ending, old_versions};
 use crate::text::Render;
 use crate::text::format::{count, joined, list_words};
 use crate::text::ids::short;
@@ -149,7 +149,7 @@ impl ReplacedRoot {
         let usage = tenant.usage_of(&root.id);
         let is_made = tenant.roots.get(&replaced_by).is_some_and(Root::is_made);
         let is_needed_for_recovery = !tenant.roots_backed_up_by(root).is_empty();
-        let progress = match (root.retired, usage.is_over(root.ends_versions) && !is_needed_for_recovery) {
+        let progress = match (root.retired, usage.is_over(tenant.ends_all_versions(root)) && !is_needed_for_recovery) {
             _ if !is_made => Progress::WaitsForRoot,
             (true, _) if !root.live => Progress::Erased,
             (true, true) => Progress::Erasing,
@@ -173,6 +173,7 @@ impl ReplacedRoot {
             .filter(|(_, fleet)| tenant.keyrings.get(&fleet.definition.keyring).is_some_and(was_protected));
         let (next, is_lost) =
             (tenant.roots.get(&replaced_by), |root: &Root| tenant.root_state(root, |_| false) == RootState::Lost);
+        let older_versions_of = if root.live { old_versions(tenant, &root.id) } else { Vec::new() };
         let has_holders = |root: RootId| tenant.recovery_sets.values().any(|set| set.holders.root == root);
         Self {
             root: root.id,
@@ -182,8 +183,8 @@ impl ReplacedRoot {
             keys_to_rotate: exposed,
             quorum_keys_to_rotate: usage.keys,
             older_versions: usage.old_versions,
-            older_versions_of: if root.live { old_versions(tenant, &root.id) } else { Vec::new() },
-            ends_older_versions: root.ends_versions,
+            ends_older_versions: tenant.ends_all_versions(root) || are_all_ending(&older_versions_of),
+            older_versions_of,
             copies_unchecked_by: names.sorted(&unchecked_by),
             shares_left_at: names.sorted(&with_shares),
             erase_after: root.erase_after.filter(|_| progress != Progress::Erased),
@@ -249,6 +250,8 @@ impl ReplacedRoot {
             let fate = if self.ends_older_versions { "END with it" } else { "keep it in use" };
             steps.push(format!("only {old} opens {versions} in quorum keyrings, which {fate}:"));
             steps.extend(self.older_versions_of.iter().map(|keys| format!("  {}", keys.describe())));
+            let wanted = self.older_versions_of.iter().flat_map(|keys| &keys.wanted);
+            steps.extend(wanted.take(MAX_NAMED).map(WantedVersion::describe));
             if !self.ends_older_versions {
                 steps.push(format!(
                     "keymesh cannot see whether such data exists. Keep {old}, unless its owners confirm that they need none \

@@ -11,15 +11,15 @@
 //! root. Once the replacement is too old for a repetition, this is an error.
 
 mod inheritance;
+mod retirement;
 
 use std::time::Duration;
 
-use keymesh_advisor::conditions::is_lost;
 use keymesh_advisor::planner::LayoutChange;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, HardwareTerm, KeyState, MaskScope, RootReplacement, RootRetirement, RootSpec};
+use keymesh_wire::body::{Body, HardwareTerm, MaskScope, RootReplacement, RootSpec};
 use keymesh_wire::ids::{RootId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
@@ -27,25 +27,24 @@ use serde_json::json;
 
 use self::inheritance::NewHolders;
 pub use self::inheritance::{Holders, Terms};
+pub use self::retirement::retire;
 use super::{ensure_usable, layout_change, resolved_layout, unattested, warnings};
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
-use crate::plan::{Draft, Plan, Procedure};
+use crate::plan::Procedure;
+use crate::report::hardware_terms;
 use crate::report::outcome::{ChangeOutcome, SentReport};
-use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, kept_for_recovery, replaced_roots};
-use crate::report::{hardware_terms, old_versions};
+use crate::report::replaced_roots::{ReplacedRoot, ReplacedRoots, replaced_roots};
 use crate::session::change_set::{ChangeSet, SubmitReport, status_of};
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::{generation, root_lookup};
-use crate::text::format::{abridged, count, list_words};
+use crate::text::format::{count, list_words};
 use crate::text::ids::short;
-use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::words::holder_names;
-use crate::warning::WarningKind;
 
 /// Time between two looks at a root that is being created.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -233,89 +232,6 @@ fn decided_at(document: &Document, replacement: RootReplacement) -> Option<WallT
         body => body == Some(&proposal),
     };
     graph.entries().iter().map(|entry| &entry.statement).filter(is_for_it).map(|statement| statement.time()).max()
-}
-
-/// Lets the custodians of a replaced root erase their shares. `ends_versions` gives up the older versions that only it opens.
-pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan, AdminError> {
-    let mut changes = ChangeSet::on_confirmed_tenant(env)?;
-    let tenant = changes.held.tenant();
-    let names = principal_names(env, tenant);
-    let old = match old {
-        Some(text) => root_lookup::by_id(tenant, text, &names)?.id,
-        None => {
-            let replaced: Vec<&Root> = tenant.roots.values().filter(|root| root.replaced_by.is_some()).collect();
-            let left: Vec<&Root> = replaced.iter().copied().filter(|root| !root.retired).collect();
-            let live: Vec<&Root> = replaced.iter().copied().filter(|root| root.live).collect();
-            match live[..] {
-                _ if replaced.is_empty() || !left.is_empty() => {
-                    only(&left, "no root was replaced yet; see `keymesh root replace --help`")?
-                }
-                [root] => root.id,
-                // A repetition must not end the versions of a root that was retired earlier.
-                _ => {
-                    let kept = live.iter().find(|root| ends_versions && !root.ends_versions);
-                    let what = kept.map_or_else(String::new, |root| {
-                        format!("; the older versions under {} do not end unless you name it", short(&root.id))
-                    });
-                    let what = format!("every replaced root is retired{what}");
-                    return Ok(Plan::done(Replacement::default().output(env, &changes, &what)));
-                }
-            }
-        }
-    };
-    let known = tenant.roots.get(&old);
-    if known.is_some_and(|root| root.replaced_by.is_none()) {
-        let what = format!("root {old} is in use; replace it first: keymesh root replace {} --to ...", short(&old));
-        return Err(AdminError::usage(what));
-    }
-    if known.is_some_and(|root| root.retired && (root.ends_versions || !ends_versions)) {
-        return Ok(Plan::done(Replacement::default().output(env, &changes, &format!("root {old} is retired"))));
-    }
-    if known.is_some_and(|root| !tenant.roots_backed_up_by(root).is_empty()) {
-        env.warn(WarningKind::WeakProtection, kept_for_recovery(&old));
-    }
-    let mut losses = Vec::new();
-    if ends_versions {
-        ensure_rotated(tenant, old)?;
-        losses = old_versions::losses(tenant, &old);
-        let lacks_holders =
-            known.and_then(|root| root.replaced_by).is_some_and(|new| tenant.unrecoverable_roots().contains_key(&new));
-        if lacks_holders && tenant.needs_backups() && !losses.is_empty() && !is_lost(tenant, &old) {
-            let what = "volumes cannot change to new versions before the new root has recovery holders, so they still need the \
-                        old ones; name holders, and rotate the volumes first";
-            env.warn(WarningKind::LossOfKeys, what);
-        }
-    }
-    let first = format!("The custodians will erase root {old} as soon as nothing needs it. Nothing restores it.");
-    let impact = std::iter::once(first).chain(losses.iter().cloned()).collect();
-    let retirement = RootRetirement { root: old, ends_versions };
-    changes.add(env, &Body::RetireRoot(retirement))?;
-    Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
-        let (sent, changes) = send(env, changes, NodeSelection::All)?;
-        let verb = if sent.is_effective() { "retired" } else { "proposed to retire" };
-        Ok(Replacement { sent, losses, ..Replacement::default() }.output(env, &changes, &format!("{verb} root {old}")))
-    }))
-}
-
-/// Returns an error if keys can still be rotated away from a root. Their present versions would end with that rotation, before
-/// any data could move to the new ones.
-fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), AdminError> {
-    let left = tenant.keys.iter().filter(|(_, key)| {
-        let of_newest = key.newest().and_then(|newest| tenant.replaced_root_of(key, newest));
-        key.state < KeyState::Deactivated && of_newest.is_some_and(|of| of.id == root)
-    });
-    let paths: Vec<String> = left.map(|(id, _)| key_path(tenant, id)).collect();
-    if paths.is_empty() {
-        return Ok(());
-    }
-    let what = format!(
-        "the present versions of these keys are under root {}, and would end as soon as they are rotated: {}",
-        short(&root),
-        abridged(&paths)
-    );
-    Err(AdminError::usage(what).hint(
-        "first run `keymesh key rotate --due` and move their data to the new versions, or omit --end-old-versions",
-    ))
 }
 
 fn terms_of(tenant: &TenantState, root: RootId) -> impl Iterator<Item = &HardwareTerm> {

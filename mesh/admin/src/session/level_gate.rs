@@ -2,14 +2,18 @@
 //!
 //! Nodes have no such gate, because machines, gateways and command lines of 0.5.0 continue to write to such a document.
 
+use keymesh_advisor::conditions::is_lost;
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{FIRST_LEVEL, Rule, needed_level};
 use keymesh_wire::body::{Body, KeyState};
+use keymesh_wire::ids::StatementId;
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::suite::{BASE_LEVEL, Level};
 
 use super::change_set::BaseState;
 use crate::error::AdminError;
+use crate::text::ids::short;
 
 /// Returns an error if the document has to rise before a command may sign this statement.
 pub(super) fn check(held: &impl BaseState, body: &Body) -> Result<(), AdminError> {
@@ -43,6 +47,27 @@ pub(crate) fn ensure_rule(tenant: &PartialState, rule: Rule) -> Result<(), Admin
     let error =
         AdminError::usage(what).hint(format!("first run: keymesh tenant upgrade {}", shell_word(tenant.name())));
     if tenant.has(rule) { Ok(()) } else { Err(error) }
+}
+
+/// Returns an error for a proposal that erases keys or versions for lack of use, if it does not say so itself. Its promise that a
+/// request stops it would depend on clocks, or on another statement.
+pub(crate) fn ensure_stoppable(document: &Document, id: &StatementId, proposal: &Body) -> Result<(), AdminError> {
+    let Some(tenant) = document.tenant() else { return Ok(()) };
+    let is_declared = || {
+        let mut all = document.graph().entries().iter().filter_map(|entry| entry.statement.body());
+        all.any(|body| matches!(body, Body::DeclareUnused(named) if named.contains(id)))
+    };
+    let command = match proposal {
+        Body::RetireRoot(new) if new.ends_versions && !is_lost(tenant, &new.root) => {
+            "root replace --retire --end-old-versions"
+        }
+        Body::SetKeyState(new) if new.state == KeyState::Destroyed && is_declared() => "key destroy --orphaned",
+        _ => return Ok(()),
+    };
+    ensure_rule(tenant, Rule::BLOCKS_DECIDE_ERASURES)?;
+    let what =
+        format!("{} was proposed under earlier rules, which could erase a key that a machine asks for", short(id));
+    Err(AdminError::usage(what).hint(format!("its author withdraws it, and repeats `keymesh {command}`")))
 }
 
 fn needs_upgrade(tenant: &PartialState) -> AdminError {
@@ -91,6 +116,7 @@ mod tests {
                 key: KeyId::from_bytes([1; 32]),
                 keyring: KeyringId::from_bytes([2; 32]),
                 state,
+                is_unused: false,
             })
         };
         let urgent = [

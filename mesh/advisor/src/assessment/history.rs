@@ -65,7 +65,7 @@ pub(super) fn of_need(fates: &Fates<'_>, id: &StatementId) -> Option<Warning> {
     };
     let mut next = (index..graph.len()).take(MAX_DISTANCE).map(|index| &graph.entries()[index].statement);
     let key = tenant.keys.get(&change.key).filter(|key| key.owner.is_some())?;
-    let is_wanted = !key.unopposed_destructions().contains(id) && next.any(declares) && fates.builds_on_all(id);
+    let is_wanted = !key.is_unopposed(id) && (change.is_unused || next.any(declares)) && fates.builds_on_all(id);
     is_wanted.then(|| Warning::KeyInUseAgain { key: key_path(tenant, &change.key), tenant: tenant.name.clone() })
 }
 

@@ -10,7 +10,7 @@ use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{BlobHash, KeyId};
 use keymesh_wire::printable::count;
 use keymesh_wire::rfc3339;
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{Millis, WallTime};
 
 use super::Surroundings;
 use super::lost_roots::is_lost;
@@ -20,6 +20,8 @@ use crate::paths::{key_path, scope_path};
 
 /// A quota is nearly reached if more than nine tenths of it are used.
 const QUOTA_TENTHS: u64 = 9;
+/// Time after which a block that is due counts as late.
+const LATE_BLOCK: Millis = Millis::seconds(600);
 
 pub(super) fn ended_certificates(tenant: &TenantState, around: &Surroundings) -> Option<String> {
     certificates(tenant, around.now, Stage::Ended)
@@ -59,6 +61,11 @@ fn aging(tenant: &TenantState, is_meant: impl Fn(WallTime) -> bool, now: WallTim
     let (first, due) = aging.iter().min_by_key(|(_, due)| *due)?;
     let (keys, first) = (count(aging.len(), "key"), key_path(tenant, first));
     Some(format!("{keys}, {first} first, {word} {}", rfc3339::format(*due)))
+}
+
+pub(super) fn delayed_erasure(tenant: &TenantState, around: &Surroundings) -> Option<String> {
+    let due = tenant.next_erasure_block().filter(|due| due.plus(LATE_BLOCK) < around.now)?;
+    Some(format!("it has waited for a block since {}", rfc3339::format(due)))
 }
 
 pub(super) fn expiring(tenant: &TenantState, around: &Surroundings) -> Option<String> {

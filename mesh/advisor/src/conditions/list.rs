@@ -448,6 +448,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new(NO_ROOT, Info, Check::Tenant(tenant::no_root))
         .says("it has no root key yet, and so no keys")
         .remedy("`keymesh root create --tenant TENANT`; `keymesh root status --tenant TENANT` shows the progress"),
+    Condition::new("delayed-erasure", Info, Check::Tenant(keys::delayed_erasure))
+        .says("an erasure is overdue, because too few nodes agree on a block; until they do, admins can still cancel it")
+        .remedy("start the nodes that do not answer, and check their clocks; the erasure follows an hour later"),
     Condition::new("unfinished-epoch", Info, Check::Tenant(tenant::unfinished_epochs))
         .says("custodians have no share of the newest epoch, so shares of earlier epochs stay in use")
         .remedy("start them, or replace them; `keymesh root status --tenant TENANT` shows the progress")

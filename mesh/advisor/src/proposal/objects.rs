@@ -133,6 +133,7 @@ pub(crate) fn touched(body: &Body) -> Touched {
         Body::SetKeyState(new) => {
             Touched::default().relying_on((new.state == KeyState::Destroyed).then_some(Object::Restore))
         }
+        Body::EndVersion(_) => Touched::default().relying_on([Object::Restore]),
         Body::Lift(targets) => Touched::writing(targets.iter().copied().map(Object::Lift)),
         Body::Step(step) => touched(&step.body),
         // These only add something, or the fold itself checks what they rely on.

@@ -199,7 +199,11 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
         }
         Body::SetKeyState(change) => {
             let key = tenant.map_or_else(|| change.key.to_string(), |tenant| key_path(tenant, &change.key));
-            format!("make key {key} {:?}", change.state).to_lowercase()
+            format!("make key {key} {:?}{}", change.state, unless_needed(body)).to_lowercase()
+        }
+        Body::EndVersion(end) => {
+            let key = tenant.map_or_else(|| end.key.to_string(), |tenant| key_path(tenant, &end.key));
+            format!("end version {} of key {key}{}", end.version, unless_needed(body))
         }
         Body::Edit(ops) => {
             let path = |op: &EditOp| {
@@ -403,8 +407,13 @@ pub fn name_in(body: &Body, tenant: Option<&TenantState>, names: &Names) -> Opti
         Body::SetInheritance(rule) => rule.fleet.clone(),
         Body::WaiveProof(ProofWaiver { subject: Subject::Fleet(name) | Subject::Instance(name), .. }) => name.clone(),
         Body::SetKeyState(change) => key_path(tenant?, &change.key),
+        Body::EndVersion(end) => key_path(tenant?, &end.key),
         _ => return None,
     })
+}
+
+fn unless_needed(order: &Body) -> &'static str {
+    if order.is_for_lack_of_use() { ", unless a machine needs it" } else { "" }
 }
 
 /// Describes what the replacement of these agents means for their clients, if they are gateways.

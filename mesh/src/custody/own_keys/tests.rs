@@ -168,7 +168,12 @@ fn versions_attempts_and_keys_are_limited() {
 fn denials_stop_new_versions() {
     let (mut fleet, key) = TestFleet::with_owner();
     assert_eq!(fleet.add("a", key), Ok(3));
-    fleet.change(&Body::SetKeyState(KeyStateChange { key, keyring: fleet.fleet.keyring, state: KeyState::Destroyed }));
+    fleet.change(&Body::SetKeyState(KeyStateChange {
+        key,
+        keyring: fleet.fleet.keyring,
+        state: KeyState::Destroyed,
+        is_unused: false,
+    }));
     assert_eq!(fleet.add("a", key), Err(Reason::KeyDestroyed));
     fleet.revoke(Subject::Fleet("web".into()));
     assert_eq!(fleet.add("a", fleet.key_of("a", 2)), Err(Reason::FleetRevoked));

@@ -167,7 +167,9 @@ fn missing_and_unneeded_generations_cannot_be_leased() {
     fixture.tenant.sign("n2", &Body::AttestGeneration(second));
     fixture.tenant.sign("n4", &Body::AttestGeneration(second));
     let (key, keyring) = (fixture.key, fixture.keyring);
-    fixture.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    fixture
+        .tenant
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     let view = fixture.node("n3").view().clone();
     assert_eq!(refusal_code(decide(&view, lease_request(&fixture, &view))), RefusalCode::Refused);
 }
@@ -398,7 +400,9 @@ fn a_blind_release_is_refused_when_late_denied_or_of_a_leased_keyring() {
     let Blind { mut fixture, key } = blind();
     let view = fixture.node("n3").view().clone();
     let early = later(view.clock_tolerance.0 + 1);
-    assert_eq!(refusal_code(decide_blind(&fixture, key, early, &view)), RefusalCode::ClockDifference);
+    let refused = decide_blind(&fixture, key, early, &view);
+    assert!(refused.1.instance.is_some() && refused.1.version.is_some(), "the record shows who wants what");
+    assert_eq!(refusal_code(refused), RefusalCode::ClockDifference);
     assert_eq!(refusal_code(decide_blind(&fixture, fixture.key, NOW.wall, &view)), RefusalCode::Refused);
     fixture.tenant.sign("ann", &revoke("i-1"));
     let view = fixture.node("n3").view().clone();

@@ -1,6 +1,6 @@
 use keymesh_wire::body::*;
 use keymesh_wire::disks::DiskClaim;
-use keymesh_wire::ids::{RequestId, StatementId};
+use keymesh_wire::ids::{RequestId, StatementId, VersionId};
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::Millis;
 
@@ -118,7 +118,12 @@ impl Story {
     }
 
     fn destroy(&mut self, is_unused: bool) -> StatementId {
-        let change = KeyStateChange { key: self.key, keyring: self.fleet.fleet.keyring, state: KeyState::Destroyed };
+        let change = KeyStateChange {
+            key: self.key,
+            keyring: self.fleet.fleet.keyring,
+            state: KeyState::Destroyed,
+            is_unused: false,
+        };
         let destruction = self.fleet.mesh.tenant.sign("ann", &Body::SetKeyState(change));
         if is_unused {
             self.fleet.mesh.tenant.sign("ann", &Body::DeclareUnused(vec![destruction]));
@@ -129,12 +134,18 @@ impl Story {
 
     /// Lets `n1` decide about an agent's request for the key, and makes its reports final. Returns their number.
     fn ask(&mut self, agent: &str, outcome: Outcome) -> usize {
+        self.ask_for(agent, None, outcome)
+    }
+
+    /// Like [`Story::ask`], for one version.
+    fn ask_for(&mut self, agent: &str, version: Option<VersionId>, outcome: Outcome) -> usize {
         let (state, now) = (self.fleet.state(), self.fleet.mesh.now);
         let mut record =
             AuditRecord::new(AuditKind::QuorumPartial, outcome, now.wall, who("n1"), RequestId::from_bytes([5; 16]));
         let facts = &member(&state, &who(agent)).expect("a member").facts;
         (record.tenant, record.asker, record.key) = (Some(state.tenant), Some(who(agent)), Some(self.key));
         (record.instance, record.launched_by) = (Some(facts.instance.clone()), Some(facts.launched_by.clone()));
+        record.version = version;
         let reports = observe(&self.fleet.memories["n1"], self.fleet.mesh.node("n1").view(), &record, now);
         let stated = reports.into_iter().map(|report| self.fleet.cast("n1", report).expect("a report")).sum();
         self.fleet.block();
@@ -441,6 +452,31 @@ fn any_sign_of_the_owner_and_any_request_of_a_member_stops_a_destruction() {
         sign(&mut story);
         assert_eq!(story.key_state(), KeyState::Suspended, "case {case}");
     }
+}
+
+#[test]
+fn any_signed_request_of_an_unrevoked_owner_is_a_sign_of_life() {
+    let mut story = Story::new();
+    story.destroy(true);
+    let signs = |story: &Story, agent: &str, asks| sign_of_life(&story.fleet.state(), &who(agent), asks).len();
+    assert_eq!([signs(&story, "a", None), signs(&story, "b", None), signs(&story, "b", Some(story.key))], [1, 0, 1]);
+    story.fleet.revoke(Subject::Agent(who("a")));
+    assert_eq!([signs(&story, "a", None), signs(&story, "stranger", Some(story.key))], [0, 0]);
+}
+
+#[test]
+fn a_request_for_a_version_stops_its_end_unless_the_machine_is_revoked() {
+    let mut story = Story::new();
+    story.fleet.raise_to(keymesh_wire::suite::Level(7));
+    let ending = |story: &Story| story.fleet.state().keys[&story.key].versions[0].ending;
+    let version = story.fleet.state().keys[&story.key].versions[0].wrapped.version;
+    story.fleet.change(&Body::EndVersion(VersionEnd { key: story.key, version, is_unused: true }));
+    story.fleet.revoke(Subject::Agent(who("b")));
+    assert_eq!(story.ask_for("a", Some(VersionId::from_bytes([9; 16])), Outcome::Allowed), 0);
+    assert_eq!(story.ask_for("b", Some(version), Outcome::Refused), 0);
+    assert!(matches!(ending(&story), Some(Ending::After(_))));
+    assert_eq!(story.ask_for("a", Some(version), Outcome::Allowed), 1);
+    assert_eq!(ending(&story), Some(Ending::Stopped));
 }
 
 #[test]

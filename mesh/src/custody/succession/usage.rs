@@ -40,7 +40,13 @@ pub fn observe(memory: &CustodianMemory, view: &View, record: &AuditRecord, now:
     let asked = record.key.filter(|_| is_release).and_then(|id| Some((id, &**state.keys.get(&id)?)));
     let is_allowed = record.outcome == Outcome::Allowed;
 
-    let at_risk = asked.filter(|(_, key)| key.erase_after.is_some() || !key.unopposed_destructions().is_empty());
+    let ends_of = |key: &Key| {
+        let ends = key.unopposed_ends().iter().filter(|(version, _)| Some(*version) == record.version);
+        Vec::from_iter(ends.map(|(_, end)| Vote::Need(*end)))
+    };
+    let at_risk = asked.filter(|(_, key)| {
+        key.erase_after.is_some() || !key.unopposed_destructions().is_empty() || !ends_of(key).is_empty()
+    });
     let wanted = at_risk.filter(|(id, key)| {
         let request = ReleaseRequest {
             agent: *agent,
@@ -54,9 +60,8 @@ pub fn observe(memory: &CustodianMemory, view: &View, record: &AuditRecord, now:
         };
         is_member || is_allowed || is_permitted(view, &request, key, now)
     });
-    if let Some((id, _)) = wanted.filter(|(_, key)| key.erase_after > Some(now.wall))
-        && state.denial_of(agent, instance).is_none()
-    {
+    let wanted = wanted.filter(|_| state.denial_of(agent, instance).is_none());
+    if let Some((id, _)) = wanted.filter(|(_, key)| key.erase_after.is_some() && !state.is_erased(key, now.wall)) {
         memory.lock().sightings.note_doomed(*tenant, id, instance, now.boot);
     }
 
@@ -67,8 +72,17 @@ pub fn observe(memory: &CustodianMemory, view: &View, record: &AuditRecord, now:
     };
     let shared = asked.filter(|(_, key)| is_allowed && is_of_other(key) && !key.was_shared());
     let mut reports = needs(state, (agent, instance), wanted.map(|(id, _)| id));
+    reports.extend(wanted.into_iter().flat_map(|(_, key)| ends_of(key)));
     reports.extend(shared.map(|(id, _)| Vote::Use(id)));
     reports
+}
+
+/// Returns the reports that follow from any request that an agent has signed, even one that nodes refuse for its time. A member's
+/// claim `asks` for a key. A replayed request only leaves keys suspended.
+pub fn sign_of_life(state: &TenantState, agent: &PrincipalId, asks: Option<KeyId>) -> Vec<Vote> {
+    let former = state.former_claim_of(agent);
+    let Some(claim) = state.claim_of(agent).or(former.as_deref()) else { return Vec::new() };
+    needs(state, (agent, &claim.facts.instance), asks.filter(|_| claim.facts.fleet().is_some()))
 }
 
 /// Returns the reports that stop the destruction of all keys that a machine wants: its own ones, the one that it `asks` for, and the

@@ -231,6 +231,8 @@ pub(super) fn may_use_reserve(body: &Body) -> bool {
             | Body::ReplaceAgents(_)
             | Body::SetInheritance(Inheritance { after: None, .. })
             | Body::DeclareUnused(_)
+            | Body::EndVersion(_)
+            | Body::ReportNeed(_)
             | Body::Withdraw(_)
             | Body::Witness(_)
             | Body::Lift(_)

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use keymesh_wire::body::{Body, KeyState};
+use keymesh_wire::body::Body;
 
 use super::equal_proposals::Held;
 use super::{Authority, AuthorityState, FirstPass};
@@ -76,7 +76,7 @@ impl<'g> Authority<'g> {
     pub(in crate::state) fn archivable(&self) -> BTreeSet<Index> {
         let is_needless = |index: Index, body: &Body| match body {
             Body::Endorse(target) => self.graph.index(target).is_some_and(|target| self.blocks.is_in_effect(target)),
-            Body::SetKeyState(change) if change.state == KeyState::Destroyed => self.blocks.is_in_effect(index),
+            body if body.erased_key().is_some() => self.blocks.is_in_effect(index),
             body => body.is_about_one_object(),
         };
         let last = self.blocks.last().map(|last| last.proposal);

@@ -14,10 +14,11 @@
 //! statement, the first block is the one that the voters agreed on.
 //!
 //! When proposals take effect is in [`effect`], and what the admins can decide without voters that are lost is in
-//! [`lost`]. [`transfers`] counts the votes for the successors of machines.
+//! [`lost`]. [`transfers`] counts the votes for the successors of machines, and [`erasures`] finds when an erasure is final.
 
 mod chain;
 mod effect;
+mod erasures;
 mod lost;
 mod outcomes;
 pub(in crate::state) mod transfers;
@@ -39,7 +40,7 @@ use super::levels::FIRST_LEVEL;
 use super::remembered_chain::RememberedChain;
 use super::restores::Restores;
 use super::rosters::Rosters;
-use super::{Authority, Viewpoint};
+use super::{Authority, Rule, Viewpoint};
 use crate::archive::{Changes, DocumentArchive, Table, record};
 use crate::state::TenantState;
 use crate::state::epochs::EpochLog;
@@ -47,6 +48,7 @@ use crate::state::graph::{Graph, Index};
 use crate::state::tenant::Root;
 use chain::Chain;
 pub(super) use effect::FRESH;
+pub use erasures::{DESTROY_DELAY, ERASURE_NOTICE};
 use outcomes::{Outcome, Outcomes};
 use transfers::Transfers;
 use votes::Votes;
@@ -82,6 +84,8 @@ pub struct Blocks {
     trust: FirstBlockTrust,
     /// The level whose rules apply, once a block has raised it.
     level: Option<Level>,
+    /// The time of the block since which [`Rule::BLOCKS_DECIDE_ERASURES`] applies.
+    decides_erasures_since: Option<WallTime>,
     chain: Chain,
     /// The number of the block that is being settled.
     settling: Option<u32>,
@@ -121,8 +125,8 @@ pub struct Blocks {
 
 // Only tenants have checkpoints, and they have no rosters.
 record!(Blocks {
-    level, chain, settling, outcomes, waiting, voters, substitutes, enrollers, joins, joined_level, urgent, admins, votes, open,
-    ends, is_awaited, lost, transfers, restores, remembered,
+    level, decides_erasures_since, chain, settling, outcomes, waiting, voters, substitutes, enrollers, joins, joined_level,
+    urgent, admins, votes, open, ends, is_awaited, lost, transfers, restores, remembered,
 } without { trust, rosters });
 
 impl Blocks {
@@ -170,6 +174,9 @@ impl Blocks {
     /// Applies the rules of this level, unless the document has a higher one.
     pub(super) fn raise(&mut self, level: Option<Level>) {
         self.level = self.level.max(level);
+        if self.has(Rule::BLOCKS_DECIDE_ERASURES) && self.decides_erasures_since.is_none() {
+            self.decides_erasures_since = self.last().map(|last| last.time);
+        }
     }
 
     pub(super) fn set_voters(&mut self, voters: Vec<CommitteeSpec>) {

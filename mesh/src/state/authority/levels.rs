@@ -143,6 +143,8 @@ impl Rule {
     pub const DECISIONS_NAME_PROPOSED_ROOTS: Self = Self(Level(7));
     /// More than half of the admins can also undo the deactivations by a person who still has rights.
     pub const ALL_DEACTIVATIONS_CAN_BE_UNDONE: Self = Self(Level(7));
+    /// Blocks announce an erasure and make it final. No clock alone erases anything.
+    pub const BLOCKS_DECIDE_ERASURES: Self = Self(Level(7));
     /// A machine can create more than eight keys.
     pub const MACHINES_HAVE_MORE_KEYS: Self = Self(Level(7));
     /// Statements without effect are set aside, and authors have accounts.

@@ -96,7 +96,7 @@ use role_assignment::What;
 
 pub(crate) use self::blocks::transfers::id_of as transfer_id;
 pub(crate) use self::blocks::transfers::is_transfer_quorum;
-pub use blocks::{Block, Blocks, FirstBlockTrust};
+pub use blocks::{Block, Blocks, DESTROY_DELAY, ERASURE_NOTICE, FirstBlockTrust};
 pub use levels::{EVERY_DOCUMENT, FIRST_LEVEL, Rule, needed_level};
 pub use remembered_chain::ChainLink;
 pub use restores::Restores;
@@ -243,7 +243,7 @@ impl<'g> Authority<'g> {
                 matches!(
                     body,
                     Some(Body::MarkDisk(_) | Body::VoteTransfer(_) | Body::DeclareUnused(_) | Body::ReportNeed(_))
-                )
+                ) || body.is_some_and(Body::gives_key)
             };
             changed
                 .extend(known.into_iter().filter(|index| authority.blocks.is_final(*index)).filter(counts_when_final));

@@ -339,12 +339,12 @@ impl Authority<'_> {
         last.is_some_and(|last| !self.has_seen(last, approval))
     }
 
-    /// Returns true if a restore came between a destruction and its erasure at the time `erased`. The backup may lack that
-    /// the admins cancelled it, so it only suspends the key.
-    pub(in crate::state) fn is_interrupted(&self, destruction: Index, erased: impl Fn() -> WallTime) -> bool {
+    /// Returns true if a restore came between the order of an erasure and the erasure. The backup may lack that the admins
+    /// cancelled it, so it only suspends a key, and ends no version.
+    pub(in crate::state) fn is_interrupted(&self, order: Index) -> bool {
         self.blocks.restores.returned.iter().any(|(restore, block)| {
-            erased() > self.blocks.time_before(block + 1)
-                && self.restore(*restore).is_some_and(|restore| !self.has_seen(restore, destruction))
+            self.erasure_time(order).after() > self.blocks.time_before(block + 1)
+                && self.restore(*restore).is_some_and(|restore| !self.has_seen(restore, order))
         })
     }
 

@@ -6,7 +6,7 @@ use keymesh_wire::body::{Body, RootReplacement, RootRetirement};
 use keymesh_wire::ids::RootId;
 use keymesh_wire::time::WallTime;
 
-use super::{Authority, Rule, Viewpoint};
+use super::{Authority, DESTROY_DELAY, Rule, Viewpoint};
 use crate::state::graph::Index;
 
 /// The roots that others replaced.
@@ -25,8 +25,8 @@ pub(crate) struct Succession {
 struct Retirement {
     /// True if older versions of keys end with the root.
     ends_versions: bool,
-    /// The time of the block in which the last decision took effect.
-    since: Option<WallTime>,
+    /// The earliest time of its erasure, which follows from the block of the last decision.
+    erase_after: Option<WallTime>,
 }
 
 impl Succession {
@@ -54,9 +54,9 @@ impl Succession {
         self.retired.get(root).is_some_and(|retirement| retirement.ends_versions)
     }
 
-    /// Returns the time of the block that retired a root.
-    pub(crate) fn retired_since(&self, root: &RootId) -> Option<WallTime> {
-        self.retired.get(root)?.since
+    /// Returns the earliest time at which custodians erase a retired root.
+    pub(crate) fn erase_after(&self, root: &RootId) -> Option<WallTime> {
+        self.retired.get(root)?.erase_after
     }
 
     /// Applies a decision. Its custodians may have erased their shares of a retired root, so it replaces no other one.
@@ -69,11 +69,11 @@ impl Succession {
     }
 
     /// Applies a decision. Only a root that another one replaced can be retired, so one is always left.
-    fn retire(&mut self, new: &RootRetirement, since: Option<WallTime>) {
+    fn retire(&mut self, new: &RootRetirement, erase_after: Option<WallTime>) {
         if self.replaced_by.contains_key(&new.root) {
             let retirement = self.retired.entry(new.root).or_default();
             retirement.ends_versions |= new.ends_versions;
-            retirement.since = retirement.since.max(since);
+            retirement.erase_after = retirement.erase_after.max(erase_after);
         }
     }
 }
@@ -88,7 +88,10 @@ impl Authority<'_> {
         for (block, index) in decisions {
             match self.graph.entries()[index].statement.body() {
                 Some(Body::ReplaceRoot(new)) => succession.replace(new, block),
-                Some(Body::RetireRoot(new)) => succession.retire(new, self.took_effect(index)),
+                Some(Body::RetireRoot(new)) => {
+                    let erasure = |at: WallTime| self.blocks.erasure_time(Some(at), at.plus(DESTROY_DELAY)).after();
+                    succession.retire(new, self.took_effect(index).map(erasure));
+                }
                 _ => {}
             }
         }

@@ -14,7 +14,7 @@ use crate::state::tenant::Retired;
 use crate::state::{DocumentState, TenantState};
 
 /// Raise this when a row changes its encoding or its meaning between two releases.
-const FORMAT: u32 = 6;
+const FORMAT: u32 = 7;
 /// Each archiving writes a checkpoint of all that stays in memory. So it waits until it frees one part in this many of
 /// that.
 const PART: usize = 16;

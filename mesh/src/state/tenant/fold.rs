@@ -8,7 +8,7 @@ use keymesh_wire::ids::{BlobHash, KeyringId, MeshId, NamespaceId, NodeId, RootId
 use keymesh_wire::suite::Level;
 
 use super::accusations::Sharings;
-use super::keys::{DESTROY_DELAY, names};
+use super::keys::names;
 use super::{GrantedRole, Keyring, Namespace, PolicyHead, Root, RootClaim, RootCommittee, ServedTerm, TenantState};
 use crate::evidence;
 use crate::state::authority::{Authority, Rule, Succession};
@@ -76,7 +76,7 @@ impl TenantState {
                     replaced_by: succession.replaced_by(&id),
                     retired: succession.is_retired(&id),
                     ends_versions: succession.ends_versions(&id),
-                    erase_after: succession.retired_since(&id).map(|since| since.plus(DESTROY_DELAY)),
+                    erase_after: succession.erase_after(&id),
                 };
                 self.roots.insert(id, root);
             }

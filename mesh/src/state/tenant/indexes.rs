@@ -6,7 +6,7 @@
 use std::ops::RangeInclusive;
 
 use imbl::{OrdMap, OrdSet};
-use keymesh_wire::body::{GenerationRef, KeyState, Subject};
+use keymesh_wire::body::{Ending, GenerationRef, KeyState, Subject};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use sha2::{Digest, Sha256};
@@ -40,6 +40,10 @@ pub(super) struct Indexes {
     counts: OrdMap<KeyringId, u32>,
     names: OrdSet<(NameHash, KeyId)>,
     pub(super) erasures: OrdSet<(WallTime, KeyId)>,
+    /// Keys with a version that admins decided to end, each with the earliest time of that. The time is zero once it is decided.
+    pub(super) endings: OrdSet<(WallTime, KeyId)>,
+    /// Number of older versions of live keys that are sealed to each generation, and have ended.
+    ended: OrdMap<GenerationRef, u32>,
     /// The owners' instances and the keys that have [unopposed destructions](Key::unopposed_destructions).
     unused: OrdSet<(String, KeyId)>,
     /// Keys whose state forbids their release.
@@ -85,10 +89,11 @@ impl Indexes {
         self.sealed.contains_key(generation)
     }
 
-    /// Returns how many versions of live keys are sealed to a generation: the newest ones of their keys, and older ones.
+    /// Returns how many versions of live keys are sealed to a generation: the newest ones of their keys, and older ones
+    /// that have not ended.
     pub(super) fn versions_in(&self, generation: &GenerationRef) -> (usize, usize) {
         let count = |counts: &OrdMap<GenerationRef, u32>| counts.get(generation).map_or(0, |count| *count as usize);
-        (count(&self.newest), count(&self.sealed) - count(&self.newest))
+        (count(&self.newest), count(&self.sealed) - count(&self.newest) - count(&self.ended))
     }
 
     /// Returns the number of keys in each keyring, without destroyed ones.
@@ -120,6 +125,11 @@ impl Indexes {
     /// Returns the destroyed keys, ordered by the time after which their ciphertexts are erased.
     pub(super) fn erasures(&self) -> impl Iterator<Item = &(WallTime, KeyId)> {
         self.erasures.iter()
+    }
+
+    /// Returns the destroyed keys, and those that admins want to destroy for lack of use.
+    pub(super) fn at_risk(&self) -> impl Iterator<Item = KeyId> {
+        self.erasures.iter().map(|(_, key)| *key).chain(self.unused.iter().map(|(_, key)| *key))
     }
 
     /// Returns an instance's keys that admins want to destroy for lack of use.
@@ -185,6 +195,8 @@ impl Indexes {
         if let Some(after) = key.erase_after {
             self.erasures.insert((after, id));
         }
+        self.endings.extend(ending_times(key).map(|after| (after, id)));
+        ended_generations(key).for_each(|generation| add_one(&mut self.ended, generation));
         for version in live_versions(key) {
             version.ciphertexts().for_each(|hash| add_one(&mut self.ciphertexts, hash));
             add_one(&mut self.sealed, version.sealed_to(key.keyring));
@@ -220,6 +232,10 @@ impl Indexes {
         if let Some(after) = key.erase_after {
             self.erasures.remove(&(after, id));
         }
+        for after in ending_times(key) {
+            self.endings.remove(&(after, id));
+        }
+        ended_generations(key).for_each(|generation| take_one(&mut self.ended, &generation));
         for version in live_versions(key) {
             version.ciphertexts().for_each(|hash| take_one(&mut self.ciphertexts, &hash));
             take_one(&mut self.sealed, &version.sealed_to(key.keyring));
@@ -237,6 +253,20 @@ impl Indexes {
 fn live_versions(key: &Key) -> impl Iterator<Item = &keymesh_wire::body::WrappedVersion> {
     let is_live = key.state < KeyState::Destroyed;
     key.versions.iter().filter(move |_| is_live).map(|version| &version.wrapped)
+}
+
+fn ending_times(key: &Key) -> impl Iterator<Item = WallTime> {
+    key.versions.iter().filter_map(|version| version.ending).map(|ending| match ending {
+        Ending::After(after) => after,
+        Ending::Stopped | Ending::Final => WallTime(0),
+    })
+}
+
+/// Returns the generation of each older version of a live key that has ended.
+fn ended_generations(key: &Key) -> impl Iterator<Item = GenerationRef> {
+    let ended = key.versions.iter().filter(|version| version.ending == Some(Ending::Final));
+    let older = ended.filter(|version| key.state < KeyState::Destroyed && Some(*version) != key.newest());
+    older.map(|version| version.wrapped.sealed_to(key.keyring))
 }
 
 fn add_one<K: Ord + Copy>(counts: &mut OrdMap<K, u32>, of: K) {

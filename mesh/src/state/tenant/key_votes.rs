@@ -65,9 +65,10 @@ impl<'g> KeyVotes<'g> {
                 continue;
             }
             let (wrapped, author, late) = (vote.version.clone(), Some(vote.agent), !is_enough(&voters.in_time));
-            counted
-                .decided
-                .push((vote, KeyVersion { wrapped, time: vote.time, height: 0, author, late, is_own: true }));
+            counted.decided.push((
+                vote,
+                KeyVersion { wrapped, time: vote.time, height: 0, author, late, is_own: true, ending: None },
+            ));
         }
         counted.decided.sort_by_key(|(_, version)| (version.late, version.time));
         counted

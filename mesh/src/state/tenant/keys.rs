@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
-use keymesh_wire::body::{Body, KeyState, KeyStateChange, KeyVote, Owner, WrappedVersion};
+use keymesh_wire::body::{Body, Ending, KeyState, KeyStateChange, KeyVote, Owner, WrappedVersion};
 use keymesh_wire::ids::{BlobHash, KeyringId, PrincipalId};
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::attributes::{EarlierAttributes, fold_attributes};
@@ -15,10 +15,6 @@ use super::tenures::{self, Tenure};
 use crate::archive::record;
 use crate::state::authority::{Authority, Rule};
 use crate::state::graph::{Graph, Index};
-
-/// Time between a destruction and the erasure of the ciphertexts, counted from the latest signed time of the proposal
-/// and its endorsements.
-pub const DESTROY_DELAY: Millis = Millis::seconds(24 * 3600);
 
 /// A key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -30,7 +26,7 @@ pub struct Key {
     pub versions: Vec<KeyVersion>,
     /// Its state.
     pub state: KeyState,
-    /// The time when its ciphertexts are to be erased, if it is being destroyed.
+    /// The earliest time at which its ciphertexts are erased, if it is destroyed; see [`super::TenantState::is_erasure_final`].
     pub erase_after: Option<WallTime>,
     /// The ciphertext of the attributes that gateways store for their clients.
     #[serde(skip_serializing_if = "is_default")]
@@ -69,9 +65,12 @@ pub struct KeyVersion {
     /// True if the key's owner generated it. Its author is then the machine's agent, which needs no role.
     #[serde(skip_serializing_if = "is_default")]
     pub is_own: bool,
+    /// The progress of its end, if admins have decided on that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ending: Option<Ending>,
 }
 
-record!(KeyVersion { wrapped, time, height, author, late, is_own });
+record!(KeyVersion { wrapped, time, height, author, late, is_own, ending });
 
 /// A key as it is in the archive.
 pub(super) struct KeyRow {
@@ -265,7 +264,7 @@ impl Key {
                     let state = if only_suspends(*index, change.state) { KeyState::Suspended } else { change.state };
                     key.state = key.state.max(state);
                     if state == KeyState::Destroyed {
-                        let after = Some(erased_after(graph, authority, *index));
+                        let after = Some(authority.erasure_time(*index).after());
                         key.erase_after = [key.erase_after, after].into_iter().flatten().min();
                     }
                 }
@@ -312,16 +311,6 @@ pub(super) fn is_contested(graph: &Graph, statements: &[Index]) -> bool {
     })
 }
 
-/// Returns the time after which the ciphertexts of a destroyed key are erased. The latest time among the signatures
-/// counts, and that of the block that confirmed the destruction, so not even all admins together can avoid the delay by
-/// backdating.
-pub(super) fn erased_after(graph: &Graph, authority: &Authority<'_>, destruction: Index) -> WallTime {
-    let behind = authority.endorsements_of(destruction).chain([destruction]);
-    let signed = behind.map(|index| graph.entries()[index].statement.time());
-    let confirmed = authority.confirmed(destruction);
-    signed.chain(confirmed).max().unwrap_or_default().plus(DESTROY_DELAY)
-}
-
 fn version_of(graph: &Graph, authority: &Authority<'_>, made: Index, wrapped: &WrappedVersion) -> KeyVersion {
     let entry = &graph.entries()[made];
     KeyVersion {
@@ -331,6 +320,7 @@ fn version_of(graph: &Graph, authority: &Authority<'_>, made: Index, wrapped: &W
         author: Some(entry.statement.author()),
         late: authority.is_late(made),
         is_own: false,
+        ending: None,
     }
 }
 

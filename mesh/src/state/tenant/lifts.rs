@@ -1,13 +1,11 @@
-//! Refusals that admins undid: revocations of instances and agents, suspensions and ends of keys, and destructions before
-//! their time.
+//! Refusals that admins undid: revocations of instances and agents, suspensions and ends of keys, and erasures that are not
+//! final.
 //!
 //! A lift names the statement that it undoes. A later refusal therefore stays in effect. A deactivation takes two steps: more
 //! than half of the admins turn it into a suspension, and a later lift ends that.
 
 use keymesh_wire::body::{Body, KeyState};
 
-use super::CANCEL_BEFORE;
-use super::keys::erased_after;
 use super::statement_index::StatementIndex;
 use super::unused::has_stopped;
 use crate::state::authority::Authority;
@@ -32,13 +30,11 @@ pub(super) fn is_lifted(
     match statement.body() {
         Some(Body::Revoke(_) | Body::SetExpiry(_)) => lifts().next().is_some(),
         Some(Body::SetKeyState(change)) if change.state == KeyState::Suspended => lifts().next().is_some(),
-        // Nodes erase ciphertexts by their own clocks, but they agree on the time of a block.
-        Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
-            let erased = erased_after(graph, authority, index);
-            let is_in_time = |lift| authority.took_effect(lift).is_some_and(|at| at.plus(CANCEL_BEFORE) <= erased);
-            lifts()
-                .any(|lift| is_in_time(lift) || only_suspends(graph, authority, statement_index, index, change.state))
-        }
+        Some(order) if order.erased_key().is_some() => lifts().any(|lift| {
+            let is_in_time = |block| authority.blocks().is_before_erasure(block, authority.erasure_time(index));
+            authority.block_of_effect(lift).is_some_and(is_in_time)
+                || only_suspends(graph, authority, statement_index, index, KeyState::Destroyed)
+        }),
         Some(Body::SetKeyState(_)) => {
             let undone = undoings(graph, authority, statement_index, index);
             undone.into_iter().any(|undoing| lifts().any(|lift| graph.precedes(undoing, lift)))
@@ -58,8 +54,7 @@ pub(super) fn only_suspends(
 ) -> bool {
     match state {
         KeyState::Destroyed => {
-            authority.is_interrupted(change, || erased_after(graph, authority, change))
-                || has_stopped(graph, authority, statement_index, change)
+            authority.is_interrupted(change) || has_stopped(graph, authority, statement_index, change)
         }
         KeyState::Deactivated | KeyState::Compromised => {
             !undoings(graph, authority, statement_index, change).is_empty()

@@ -16,11 +16,11 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_wire::body::{CustodyClass, GenerationRef};
+use keymesh_wire::body::{CustodyClass, Ending, GenerationRef};
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, RootId};
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::{DESTROY_DELAY, GenerationState, Key, KeyVersion, Keyring, Root, TenantState};
+use super::{DESTROY_DELAY, GenerationState, Key, KeyVersion, Keyring, Root, RootState, TenantState};
 
 /// The numbers of objects that still need a root.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct RootUsage {
     pub generations: usize,
     /// Keys of quorum keyrings whose newest version is sealed to it.
     pub keys: usize,
-    /// Older versions in quorum keyrings.
+    /// Older versions in quorum keyrings that have not ended one by one.
     pub old_versions: usize,
 }
 
@@ -241,7 +241,7 @@ impl TenantState {
     pub fn needs_root(&self, root: &Root) -> bool {
         (root.replaced_by.is_none() && !root.retired)
             || self.keyrings.values().any(|keyring| keyring.root == root.id)
-            || !self.usage_of(&root.id).is_over(root.ends_versions)
+            || !self.usage_of(&root.id).is_over(self.ends_all_versions(root))
             || self.may_need_again(&root.id)
             || !self.missing_checks(&root.id).is_empty()
             || !self.roots_backed_up_by(root).is_empty()
@@ -275,11 +275,22 @@ impl TenantState {
         usable.filter(move |equal| self.can_recover_root(&equal.root.unwrap_or(keyring.root)))
     }
 
-    /// Returns true if admins gave up an older version at least a day ago. It then stays closed, even if other keys keep its root.
+    /// Returns true if all older versions under a retired root end with it. Since blocks decide erasures, versions end one by one
+    /// instead, so that a request can save them. That leaves lost roots, and those that were due before.
+    pub fn ends_all_versions(&self, root: &Root) -> bool {
+        root.ends_versions
+            && (self.blocks_erase_since.is_none_or(|rise| root.erase_after <= Some(rise))
+                || self.root_state(root, |_| false) == RootState::Lost)
+    }
+
+    /// Returns true if admins have ended a version, and that is final. It then stays closed, even if other keys keep its root.
     pub fn has_version_ended(&self, key: &Key, version: &KeyVersion, now: WallTime) -> bool {
-        let has_ended = |root: &Root| root.ends_versions && root.erase_after.is_some_and(|after| after <= now);
-        self.replaced_root_of(key, version).is_some_and(has_ended)
-            && key.newest().is_some_and(|newest| newest.wrapped.version != version.wrapped.version)
+        let has_ended = |root: &Root| {
+            self.ends_all_versions(root) && root.erase_after.is_some_and(|after| self.is_erasure_final(after, now))
+        };
+        version.ending == Some(Ending::Final)
+            || self.replaced_root_of(key, version).is_some_and(has_ended)
+                && key.newest().is_some_and(|newest| newest.wrapped.version != version.wrapped.version)
     }
 
     /// Returns the roots that exist and that data may depend on, including retired ones.

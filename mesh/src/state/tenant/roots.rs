@@ -30,11 +30,11 @@ pub struct Root {
     /// True if its custodians erase their shares as soon as no key needs them.
     #[serde(skip_serializing_if = "is_default")]
     pub retired: bool,
-    /// True if older versions of keys in quorum keyrings do not count as needing a retired root.
+    /// True if admins gave up the older versions of keys under a retired root; see [`super::TenantState::ends_all_versions`].
     #[serde(skip_serializing_if = "is_default")]
     pub ends_versions: bool,
-    /// The time until which custodians keep their shares of a retired root in any case, so that honest lessees can report
-    /// false copies of its generations.
+    /// The earliest time of its erasure. Until then, custodians keep their shares of a retired root in any case, so that honest
+    /// lessees can report false copies of its generations.
     #[serde(skip_serializing_if = "is_default")]
     pub erase_after: Option<WallTime>,
 }

@@ -250,6 +250,7 @@ impl AffectedObjects {
                 for body in targets.iter().filter_map(|target| graph.get(target)?.body()) {
                     match body {
                         Body::SetKeyState(change) => drop(self.keys.insert(change.key)),
+                        Body::EndVersion(end) => drop(self.keys.insert(end.key)),
                         Body::SetExpiry(expiry) => drop(self.expiries.insert((expiry.keyring, expiry.key))),
                         _ => {}
                     }

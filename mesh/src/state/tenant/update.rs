@@ -24,8 +24,8 @@ use super::members::FormerMembers;
 use super::restrictions::SlowRestrictions;
 use super::retired::Retired;
 use super::statement_index::{AffectedObjects, StatementIndex};
-use super::unused::Destructions;
-use super::{Denial, Enrolment, Key, Root, RootCommittee, TenantState, Tenure, TicketUsers};
+use super::unused::{Destructions, fold_endings, signs_of_need};
+use super::{Denial, ERASURE_NOTICE, Enrolment, Key, Root, RootCommittee, TenantState, Tenure, TicketUsers};
 use super::{owners, replaced_agents};
 use crate::accusation::{AccusationRejected, VerdictCache};
 use crate::mutant::{self, Mutant};
@@ -84,6 +84,18 @@ impl FoldCache {
         destruction: Index,
     ) -> bool {
         only_suspends(graph, authority, &self.statement_index, destruction, KeyState::Destroyed)
+    }
+
+    /// Returns the statements in no block that contradict an erasure for lack of use.
+    pub(in crate::state) fn open_signs_of_need(
+        &self,
+        graph: &Graph,
+        authority: &Authority<'_>,
+        order: Index,
+    ) -> Vec<Index> {
+        let mut signs = signs_of_need(graph, authority, &self.statement_index, order, |_| true).unwrap_or_default();
+        signs.retain(|index| !authority.blocks().is_final(*index));
+        signs
     }
 
     /// Returns the reason why an accusation was rejected.
@@ -158,6 +170,7 @@ impl TenantState {
             quarantined: Vec::new(),
             block: 0,
             last_block: WallTime(0),
+            blocks_erase_since: None,
             level: None,
             forget_after: None,
             replaced_agents: OrdSet::new(),
@@ -205,7 +218,7 @@ impl TenantState {
         let restores = authority.blocks().restores().followed().len();
         let is_restored = std::mem::replace(&mut fold_cache.restores, restores) != restores;
         if is_restored {
-            touched.keys.extend(self.indexes.erasures().map(|(_, key)| key));
+            touched.keys.extend(self.indexes.at_risk().chain(self.indexes.endings.iter().map(|(_, key)| *key)));
         }
         if has_new_block || is_restored {
             touched.keys.extend(self.contested_keys());
@@ -251,9 +264,19 @@ impl TenantState {
     fn update_block(&mut self, graph: &Graph, authority: &Authority<'_>, touched: &mut AffectedObjects) -> bool {
         let block = authority.blocks().number();
         let is_new = std::mem::replace(&mut self.block, block) != block;
+        let (previous, since) = (self.last_block, authority.blocks().decides_erasures_since());
+        self.last_block = authority.now();
         // A restore can return to an earlier block.
-        if std::mem::replace(&mut self.last_block, authority.now()) > self.last_block {
+        if previous > self.last_block {
             touched.instances.extend(self.former_members.instances());
+        }
+        if std::mem::replace(&mut self.blocks_erase_since, since) != since {
+            touched.keys.extend(self.indexes.at_risk());
+        }
+        if is_new && since.is_some() {
+            let announced = self.last_block.plus(ERASURE_NOTICE);
+            let reached = self.erasures_after(previous).take_while(|(after, _)| *after <= announced);
+            touched.keys.extend(reached.map(|(_, key)| key));
         }
         touched.instances.extend(self.indexes.members.leaving_by(self.last_block));
         let level = Some(authority.blocks().level()).filter(|level| *level >= EVERY_DOCUMENT);
@@ -366,7 +389,8 @@ impl TenantState {
             false => self.indexes.undecided.remove(&id),
         };
         let only_suspends = |index, state| only_suspends(graph, authority, statement_index, index, state);
-        let key = Key::fold(graph, authority, &statements, votes.decided, only_suspends).map(|key| {
+        let key = Key::fold(graph, authority, &statements, votes.decided, only_suspends).map(|mut key| {
+            fold_endings(graph, authority, statement_index, &statements, &mut key);
             let (mut tenure, transfer) = Tenure::fold(graph, authority, &statements);
             tenure.destructions = Destructions::fold(graph, authority, statement_index, all.iter().copied());
             let was_owned = key.owner.is_some();

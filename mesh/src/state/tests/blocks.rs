@@ -362,7 +362,7 @@ fn the_denial_digest_covers_suspended_keys_and_policies() {
     let keyring = builder.keyring("ann", namespace, "volumes");
     let key = builder.key("ann", keyring, "disk");
     agree_on_block(&mut builder, 2);
-    let suspension = KeyStateChange { key, keyring, state: KeyState::Suspended };
+    let suspension = KeyStateChange { key, keyring, state: KeyState::Suspended, is_unused: false };
     for body in [Body::SetKeyState(suspension), policy("forbid(principal, action, resource);")] {
         let before = now(&builder).denial_digest();
         builder.sign("ann", &body);

@@ -288,7 +288,9 @@ fn attributes_are_erased_with_their_key() {
     let (keyring, key) = (fixture.ours, fixture.builder.key("ann", fixture.ours, "disk"));
     fixture.builder.sign("ann", &describe(keyring, key, "attributes"));
     assert!(now(&fixture.builder).wants_blob(&blob("attributes")));
-    fixture.builder.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    fixture
+        .builder
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     agree_on_block(&mut fixture.builder, 3);
     let state = now(&fixture.builder);
     assert!(!state.wants_blob(&blob("attributes")) && !state.wants_blob(&blob("disk")));

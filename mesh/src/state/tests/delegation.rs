@@ -49,7 +49,7 @@ fn a_role_is_limited_to_its_namespace_and_its_actions() {
         new_keyring(other, "more", "other"),
         policy("permit(principal, action, resource);"),
         delegate("mallory", payments, &[Role::KeyMaker], None),
-        Body::SetKeyState(KeyStateChange { key, keyring: ours, state: KeyState::Destroyed }),
+        Body::SetKeyState(KeyStateChange { key, keyring: ours, state: KeyState::Destroyed, is_unused: false }),
     ] {
         builder.sign("eve", &act);
     }
@@ -178,7 +178,7 @@ fn a_quota_counts_all_keys_in_its_scope_and_the_lowest_one_wins() {
     let state = KeyState::Destroyed;
     builder.propose_and_endorse(
         &["ann", "bob"],
-        &Body::SetKeyState(KeyStateChange { key: destroyed, keyring: ours, state }),
+        &Body::SetKeyState(KeyStateChange { key: destroyed, keyring: ours, state, is_unused: false }),
     );
     agree_on_block(&mut builder, 3);
     let state = now(&builder);

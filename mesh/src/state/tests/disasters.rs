@@ -108,7 +108,12 @@ impl Tenant {
     }
 
     fn destruction(&self) -> Body {
-        Body::SetKeyState(KeyStateChange { key: self.key, keyring: self.keyring, state: KeyState::Destroyed })
+        Body::SetKeyState(KeyStateChange {
+            key: self.key,
+            keyring: self.keyring,
+            state: KeyState::Destroyed,
+            is_unused: false,
+        })
     }
 
     fn key_state(&self) -> (KeyState, bool) {
@@ -254,6 +259,21 @@ fn a_key_that_was_erased_before_the_backup_stays_destroyed() {
     assert!(tenant.block(&NODES) && tenant.state().revocable_blobs().is_empty());
     tenant.restore("r1", RestoreRules::Present);
     assert_eq!(tenant.key_state(), (KeyState::Destroyed, true));
+}
+
+#[test]
+fn at_level_7_only_a_final_erasure_survives_a_restore() {
+    for (blocks, expected) in [(1, (KeyState::Suspended, false)), (2, (KeyState::Destroyed, true))] {
+        let mut tenant = Tenant::at(7);
+        tenant.decide(&tenant.destruction(), &NODES);
+        for _ in 0..blocks {
+            tenant.builder().wait(DESTROY_DELAY);
+            assert!(tenant.block(&NODES));
+        }
+        tenant.builder().wait(DESTROY_DELAY);
+        tenant.restore("r1", RestoreRules::Present);
+        assert_eq!(tenant.key_state(), expected, "after {blocks} blocks");
+    }
 }
 
 #[test]

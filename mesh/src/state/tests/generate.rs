@@ -316,7 +316,7 @@ impl Writer {
     }
 
     fn move_key(&self, key: KeyId, keyring: KeyringId, state: KeyState) -> Body {
-        Body::SetKeyState(KeyStateChange { key, keyring, state })
+        Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false })
     }
 
     fn keyring(&self, view: &BTreeSet<usize>) -> KeyringId {

@@ -335,8 +335,10 @@ fn new_statements_about_keys_are_evaluated_as_in_the_document() {
     ];
     let (keyring, mut results) = (flood.first.keyring, Vec::new());
     let key = key_id(&flood.builder.document(), &who("ann"), &nonce("key"));
-    let bodies =
-        [make_key(flood.first, "key"), Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended })];
+    let bodies = [
+        make_key(flood.first, "key"),
+        Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended, is_unused: false }),
+    ];
     for act in acts.iter().flat_map(|act| [Some(act), None]) {
         match act {
             Some((author, body)) => _ = flood.sign(author, body),

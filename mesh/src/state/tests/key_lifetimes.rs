@@ -108,7 +108,8 @@ fn ends_have_no_effect_before_level_3() {
 #[test]
 fn only_placed_nodes_confirm_that_they_erased_a_key() {
     let (mut builder, keyring, key) = with_key();
-    builder.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    builder
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     agree_on_block(&mut builder, 4);
     for author in ["n1", "n2", "ann", "stranger"] {
         builder.sign(author, &Body::ConfirmErasure(vec![key]));
@@ -124,7 +125,8 @@ fn only_the_erasure_of_destroyed_keys_is_confirmed() {
     let (mut builder, keyring, key) = with_key();
     let confirmation = Body::ConfirmErasure(vec![key, KeyId::from_bytes([4; 32])]);
     builder.sign("n1", &confirmation);
-    builder.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+    builder
+        .sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed, is_unused: false }));
     agree_on_block(&mut builder, 4);
     assert!(now(&builder).erasures.is_empty(), "n1 confirmed it before the key was destroyed");
     builder.sign("n1", &confirmation);

@@ -6,7 +6,7 @@ use keymesh_wire::time::Millis;
 
 use super::blocks::{agree_on_block, now, with_first_block};
 use super::document_builder::*;
-use crate::state::tenant::{CANCEL_BEFORE, DESTROY_DELAY};
+use crate::state::tenant::{DESTROY_DELAY, ERASURE_NOTICE};
 
 fn with_key(endorsements: u8) -> (DocumentBuilder, KeyringId, KeyId) {
     let mut builder = with_first_block(endorsements);
@@ -18,7 +18,7 @@ fn with_key(endorsements: u8) -> (DocumentBuilder, KeyringId, KeyId) {
 }
 
 fn set(keyring: KeyringId, key: KeyId, state: KeyState) -> Body {
-    Body::SetKeyState(KeyStateChange { key, keyring, state })
+    Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false })
 }
 
 fn lift(what: StatementId) -> Body {
@@ -82,8 +82,8 @@ fn a_suspended_key_can_be_reactivated_but_a_deactivated_one_cannot() {
 fn a_destruction_can_be_cancelled_until_nodes_start_to_erase() {
     for (wait, state) in [
         (Millis(0), KeyState::Active),
-        (Millis(DESTROY_DELAY.0 - CANCEL_BEFORE.0 - 1_000), KeyState::Active),
-        (Millis(DESTROY_DELAY.0 - CANCEL_BEFORE.0), KeyState::Destroyed),
+        (Millis(DESTROY_DELAY.0 - ERASURE_NOTICE.0 - 1_000), KeyState::Active),
+        (Millis(DESTROY_DELAY.0 - ERASURE_NOTICE.0), KeyState::Destroyed),
     ] {
         let (mut builder, keyring, key) = with_key(1);
         let destroyed = builder.sign("ann", &set(keyring, key, KeyState::Destroyed));

@@ -17,6 +17,7 @@ mod departures;
 mod disasters;
 pub(crate) mod document_builder;
 mod endorsements;
+mod erasures;
 mod first_block;
 mod forgotten;
 mod generate;

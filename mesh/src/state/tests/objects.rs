@@ -7,7 +7,7 @@ use super::document_builder::*;
 use crate::state::tenant::Lookup;
 
 fn move_key(key: KeyId, keyring: KeyringId, state: KeyState) -> Body {
-    Body::SetKeyState(KeyStateChange { key, keyring, state })
+    Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false })
 }
 
 fn rename(object: Named, name: &str) -> Body {

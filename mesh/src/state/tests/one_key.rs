@@ -49,7 +49,15 @@ impl Fixture {
     }
 
     fn set_state(&mut self, keyring: usize, state: KeyState) -> StatementId {
-        self.sign("ci", &Body::SetKeyState(KeyStateChange { key: self.key, keyring: self.keyrings[keyring], state }))
+        self.sign(
+            "ci",
+            &Body::SetKeyState(KeyStateChange {
+                key: self.key,
+                keyring: self.keyrings[keyring],
+                state,
+                is_unused: false,
+            }),
+        )
     }
 
     fn revoke_role(&mut self, keyring: usize) {
@@ -139,8 +147,10 @@ fn a_majority_turns_the_deactivations_of_a_removed_key_into_suspensions() {
 fn undoing_deactivations_reverses_nothing_else() {
     let mut fixture = Fixture::at(6);
     let state = KeyState::Destroyed;
-    let destruction = fixture
-        .sign("ann", &Body::SetKeyState(KeyStateChange { key: fixture.key, keyring: fixture.keyrings[0], state }));
+    let destruction = fixture.sign(
+        "ann",
+        &Body::SetKeyState(KeyStateChange { key: fixture.key, keyring: fixture.keyrings[0], state, is_unused: false }),
+    );
     fixture.sign("bob", &Body::Endorse(destruction));
     let revocation = fixture.sign("ann", &revoke("i-1"));
     fixture.agree(&Body::UndoDeactivations(Deactivations::new(who("eve"), vec![destruction, revocation])));

@@ -330,7 +330,12 @@ fn restrictions(tenant: &crate::state::TenantState) -> Vec<Body> {
     }
     for (id, key) in tenant.keys.iter().take(2) {
         let (keyring, until) = (key.keyring, keymesh_wire::time::WallTime(1));
-        all.push(Body::SetKeyState(KeyStateChange { key: *id, keyring, state: KeyState::Deactivated }));
+        all.push(Body::SetKeyState(KeyStateChange {
+            key: *id,
+            keyring,
+            state: KeyState::Deactivated,
+            is_unused: false,
+        }));
         all.push(Body::SetExpiry(Expiry { keyring, key: Some(*id), until }));
         all.push(Body::RevokeClient(ClientRevocation { keyring, name: "client".into(), machine: None }));
     }

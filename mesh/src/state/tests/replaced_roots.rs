@@ -302,7 +302,12 @@ fn a_retired_root_stays_while_the_destruction_of_a_key_can_be_cancelled() {
     tenant.replace();
     for key in [tenant.leased, tenant.quorum] {
         let keyring = tenant.state().keys[&key].keyring;
-        tenant.decide(&Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Destroyed }));
+        tenant.decide(&Body::SetKeyState(KeyStateChange {
+            key,
+            keyring,
+            state: KeyState::Destroyed,
+            is_unused: false,
+        }));
     }
     tenant.decide(&Body::RetireRoot(RootRetirement { root: tenant.old, ends_versions: false }));
     let may_erase = |tenant: &Tenant| {

@@ -52,7 +52,8 @@ fn restrictions_of_a_keyring_are_named_until_they_are_in_a_block() {
     fixture.builder.sign("ann", &grant("eve", Role::Auditor, Scope::Tenant));
     let (scope, text) = (Scope::Namespace(fixture.elsewhere), "permit(principal, action, resource);".into());
     fixture.builder.sign("ann", &Body::SetPolicy(NewPolicy { scope, text }));
-    let suspension = KeyStateChange { key: fixture.key, keyring: fixture.keyring, state: KeyState::Suspended };
+    let suspension =
+        KeyStateChange { key: fixture.key, keyring: fixture.keyring, state: KeyState::Suspended, is_unused: false };
     let suspension = fixture.builder.sign("ann", &Body::SetKeyState(suspension));
     assert_eq!(fixture.named(), (block, vec![denial, suspension]));
     agree_on_block(&mut fixture.builder, 3);

@@ -129,8 +129,10 @@ fn a_majority_turns_the_mark_of_an_admin_who_stays_into_a_suspension() {
         let namespace = builder.namespace("ann", None, "pay");
         let keyring = builder.keyring("ann", namespace, "disks");
         let key = builder.key("ann", keyring, "db");
-        let mark =
-            builder.sign("cem", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Compromised }));
+        let mark = builder.sign(
+            "cem",
+            &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Compromised, is_unused: false }),
+        );
         let proposal = builder.sign("ann", &Body::UndoDeactivations(Deactivations::new(who("cem"), vec![mark])));
         agree_on_block(&mut builder, 3);
         assert_eq!(now(&builder).keys[&key].state, KeyState::Compromised);

@@ -84,7 +84,8 @@ fn a_key_version_with_a_future_time_does_not_stay_the_newest() {
 #[test]
 fn a_destruction_with_a_future_time_runs_a_day_after_a_node_receives_it() {
     let mut fixture = TestMesh::new();
-    let change = KeyStateChange { key: fixture.key, keyring: fixture.keyring, state: KeyState::Destroyed };
+    let change =
+        KeyStateChange { key: fixture.key, keyring: fixture.keyring, state: KeyState::Destroyed, is_unused: false };
     say_at(&mut fixture.tenant, "ann", &Body::SetKeyState(change), NEVER);
     let mut node = fixture.node("n1");
     let rng = &mut ChaCha20Rng::seed_from_u64(1);

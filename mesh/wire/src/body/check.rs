@@ -224,7 +224,7 @@ impl Body {
             },
             Self::LendKey(loan) => owner(&loan.machine),
             Self::DeclareUnused(destructions) => list("destructions", destructions, limits::LIFT_TARGETS),
-            Self::ReportNeed(_) | Self::ReportUse(_) | Self::WaiveBackup(_) => Ok(()),
+            Self::ReportNeed(_) | Self::ReportUse(_) | Self::WaiveBackup(_) | Self::EndVersion(_) => Ok(()),
             Self::RequireBackup(Some(required)) if usize::from(required.committee) >= limits::COMMITTEES => {
                 Err(BodyError::Range { field: "committee", range: "one that a root can have" })
             }

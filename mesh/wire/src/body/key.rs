@@ -10,7 +10,7 @@ use crate::ids::{
 };
 use crate::open::open_list;
 use crate::sealing::hybrid::HybridPublic;
-use crate::time::Millis;
+use crate::time::{Millis, WallTime};
 
 /// The way in which a keyring's keys are protected, which cannot be changed later.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -225,6 +225,38 @@ pub struct KeyStateChange {
     /// The new state.
     #[n(2)]
     pub state: KeyState,
+    /// True for a destruction that rests only on a lack of use. A sign that the key is wanted turns it into a suspension.
+    #[n(3)]
+    #[cbor(default, skip_if = "super::is_false")]
+    #[serde(default, skip_serializing_if = "super::is_false")]
+    pub is_unused: bool,
+}
+
+/// The end of one version of a key, which then no longer keeps its root in use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+pub struct VersionEnd {
+    #[n(0)]
+    pub key: KeyId,
+    #[n(1)]
+    pub version: VersionId,
+    /// True if it rests only on a lack of use, so that a request for the version stops it.
+    #[n(2)]
+    pub is_unused: bool,
+}
+
+/// The progress of a [`VersionEnd`] that is in effect. Of several for one version, the greatest counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Ending {
+    /// A request for the version has stopped it.
+    #[n(0)]
+    Stopped,
+    /// The version ends with the first block from this time on, or with a later one.
+    #[n(1)]
+    After(#[n(0)] WallTime),
+    /// The version has ended, and nodes refuse it.
+    #[n(2)]
+    Final,
 }
 
 /// Returns the id of the keyring that `author` creates with `nonce` in `document`.

@@ -174,7 +174,12 @@ pub fn bodies() -> Vec<Body> {
             owner: None,
         }),
         Body::AddVersion(NewVersion { key: key(), keyring: keyring(), version: version() }),
-        Body::SetKeyState(KeyStateChange { key: key(), keyring: keyring(), state: KeyState::Destroyed }),
+        Body::SetKeyState(KeyStateChange {
+            key: key(),
+            keyring: keyring(),
+            state: KeyState::Destroyed,
+            is_unused: false,
+        }),
         Body::SetPolicy(NewPolicy {
             scope: Scope::Keyring(keyring()),
             text: "permit(principal, action, resource);".into(),
@@ -323,6 +328,7 @@ pub fn bodies() -> Vec<Body> {
     bodies.extend(succession_bodies());
     bodies.push(Body::WaiveProof(ProofWaiver { subject: Subject::Fleet("web".into()), until: Some(WallTime(12)) }));
     bodies.push(Body::WaiveBackup(Some(WallTime(12))));
+    bodies.push(Body::EndVersion(VersionEnd { key: key(), version: VersionId::from_bytes([15; 16]), is_unused: true }));
     bodies
 }
 
@@ -386,6 +392,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::ReportUse(_)
         | Body::WaiveProof(_)
         | Body::WaiveBackup(_)
+        | Body::EndVersion(_)
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)
@@ -461,7 +468,7 @@ pub fn is_sampled(body: &Body) -> bool {
 }
 
 /// The number of kinds in [`is_sampled`].
-pub const KINDS: usize = 108;
+pub const KINDS: usize = 109;
 
 /// The number of entries in [`bodies`] when the golden file of their ids was first written.
 pub const FIRST_KINDS: usize = 30;

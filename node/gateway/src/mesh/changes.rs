@@ -128,7 +128,9 @@ impl Objects {
             return if state == present { Ok(()) } else { Err(ServiceError::NotActive(present)) };
         }
         let mut changes = Changes::default();
-        changes.bodies.push((wall(), Body::SetKeyState(KeyStateChange { key, keyring: keyring.id, state })));
+        changes
+            .bodies
+            .push((wall(), Body::SetKeyState(KeyStateChange { key, keyring: keyring.id, state, is_unused: false })));
         self.submissions.begin(keyring, changes).await?;
         let object = Object { state, ..(*stored.object).clone() };
         let changed = Stored { object: Arc::new(object), ..(*stored).clone() };
@@ -146,7 +148,7 @@ impl Objects {
         let key = stored.object.key;
         let (time, mut changes) = (next_time(stored), Changes::default());
         if stored.object.state < KeyState::Deactivated {
-            let change = KeyStateChange { key, keyring: keyring.id, state: KeyState::Deactivated };
+            let change = KeyStateChange { key, keyring: keyring.id, state: KeyState::Deactivated, is_unused: false };
             changes.bodies.push((time, Body::SetKeyState(change)));
         }
         let record = Record { is_hidden: true, time, ..record_of(stored) };

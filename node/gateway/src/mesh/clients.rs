@@ -387,6 +387,7 @@ mod tests {
             names: BTreeSet::from([name.to_owned()]),
             state: KeyState::Active,
             erase_after: None,
+            erasure_is_final: false,
             expires: None,
             erased_by: BTreeMap::new(),
             versions: Vec::new(),

@@ -197,6 +197,7 @@ mod tests {
 
     fn entry(versions: &[VersionId], state: KeyState) -> KeyEntry {
         let version = |(time, version): (u64, &VersionId)| VersionEntry {
+            ending: None,
             wrapped: WrappedVersion {
                 version: *version,
                 generation: 0,
@@ -216,6 +217,7 @@ mod tests {
             names: BTreeSet::from(["web".to_owned()]),
             state,
             erase_after: None,
+            erasure_is_final: false,
             expires: None,
             erased_by: BTreeMap::new(),
             versions: (1u64..).zip(versions).map(version).collect(),

@@ -15,7 +15,8 @@ use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::disks::{Content, DiskAnswer, DiskReport, DiskRequests, PredecessorQuery, SendReport};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{DocumentId, TenantId};
+use keymesh_wire::ids::{DocumentId, KeyId, PrincipalId, TenantId};
+use keymesh_wire::reason::Reason;
 use keymesh_wire::time::BootTime;
 use tokio::time::Instant;
 
@@ -40,7 +41,13 @@ impl Node {
         let report = Verified::<DiskReport>::from_bytes(&sent.report)
             .map_err(|error| WireError::new(Code::Malformed, format!("the report: {error}")))?;
         let view = self.view();
-        let state = succession::tenant_of(&view, &report, clock::now())?;
+        let state = match succession::tenant_of(&view, &report, clock::now()) {
+            Ok(state) => state,
+            Err(error) => {
+                self.observe_life(report.tenant, &report.agent, report.claim().map(|claim| claim.key)).await;
+                return Err(error);
+            }
+        };
         if member(state, &report.agent).is_some() {
             // A throttled machine runs, too.
             self.custodian.memory.lock().sightings.note_contact(report.tenant, report.agent, clock::now());
@@ -141,6 +148,23 @@ impl Node {
         if let Some(tenant) = record.tenant {
             self.publish_reports(tenant, reports).await;
         }
+    }
+
+    /// Notes a request for a key that failed because of the machine's clock. Unlike other failures, it is recorded, because the
+    /// search for orphaned keys has to see it.
+    pub(crate) async fn observe_wrong_clock(&self, record: &AuditRecord, allowance: &Allowance) {
+        if record.cause() == Some(Reason::ClockDifference) && record.instance.is_some() {
+            self.observe_use(record).await;
+            if self.may_refuse(allowance).is_ok() {
+                let _ = self.audit.record(record).await;
+            }
+        }
+    }
+
+    /// Notes that an agent has signed a request, whatever becomes of it.
+    pub(crate) async fn observe_life(&self, tenant: TenantId, agent: &PrincipalId, asks: Option<KeyId>) {
+        let reports = self.view().tenant(&tenant).map(|held| succession::sign_of_life(held.tenant(), agent, asks));
+        self.publish_reports(tenant, reports.unwrap_or_default()).await;
     }
 
     /// Publishes reports of need and use. A failure stops no release, and the next request repeats them.

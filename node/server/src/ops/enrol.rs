@@ -52,6 +52,7 @@ impl Node {
         let view = self.view();
         let tenant = served(&view, &request.tenant)?;
         self.spend(&allowance.enrolments, &self.shared.enrolments, 1)?;
+        self.observe_life(request.tenant, &request.agent, None).await;
         if request.fleet.is_some() && !tenant.tenant().has(Rule::KEYS_HAVE_OWNERS) {
             return Err(WireError::because(Code::Refused, Reason::NoFleet));
         }

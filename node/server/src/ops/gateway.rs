@@ -56,8 +56,12 @@ impl Node {
         let mut record = decided.record().clone();
         let own = match intake(decided.refusal(), &record, &self.me, without) {
             Intake::Collect { contributes } => contributes.then_some(decided),
-            Intake::Fail(error) => return Err(error),
+            Intake::Fail(error) => {
+                self.observe_wrong_clock(&record, allowance).await;
+                return Err(error);
+            }
             Intake::Refuse => {
+                self.observe_use(&record).await;
                 self.may_refuse(allowance)?;
                 let refusal = if is_for_client(&view, &request, clock::now()) {
                     self.refusal_of(&view, &asked, &mut record)

@@ -95,7 +95,10 @@ impl Node {
         let is_not_ready = decided.refusal() == Some(RefusalCode::NotReady);
         let own = match intake(decided.refusal(), &record, &self.me, without) {
             Intake::Collect { contributes } => contributes.then_some(decided),
-            Intake::Fail(error) => return Err(error),
+            Intake::Fail(error) => {
+                self.observe_wrong_clock(&record, allowance).await;
+                return Err(error);
+            }
             Intake::Refuse => {
                 self.observe_use(&record).await;
                 self.may_refuse(allowance)?;

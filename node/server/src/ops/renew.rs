@@ -6,8 +6,9 @@
 use futures::future::try_join_all;
 use keymesh_client::system::randomness;
 use keymesh_mesh::release::access_status;
+use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::error::{Code, WireError};
-use keymesh_wire::ids::{KeyId, RequestId};
+use keymesh_wire::ids::{KeyId, RequestId, VersionId};
 use keymesh_wire::limits;
 use keymesh_wire::reason::Reason;
 use keymesh_wire::right::AccessStatus;
@@ -18,7 +19,8 @@ use crate::clock;
 use crate::node::ended_access::End;
 
 impl Node {
-    /// Evaluates the caller's access to each of `keys`, with the same rules as a release.
+    /// Evaluates the caller's access to each of `keys`, with the same rules as a release. Each of the `versions` that it uses counts
+    /// as requested.
     ///
     /// # Errors
     /// [`Code::TooLarge`], [`Code::Throttled`], [`Code::Unavailable`], [`Code::NotServedHere`].
@@ -26,6 +28,7 @@ impl Node {
         &self,
         caller: &Caller,
         keys: &[KeyId],
+        versions: &[VersionId],
         allowance: &Allowance,
     ) -> Result<Vec<AccessStatus>, WireError> {
         if keys.len() > limits::RENEWAL_KEYS {
@@ -34,7 +37,7 @@ impl Node {
         }
         self.ensure_serving()?;
         let view = self.view();
-        served(&view, &caller.tenant)?;
+        let tenant = served(&view, &caller.tenant)?.tenant();
         let amount = u32::try_from(keys.len().max(1)).unwrap_or(u32::MAX);
         self.spend(&allowance.renewals, &self.shared.renewals, amount)?;
 
@@ -46,6 +49,10 @@ impl Node {
             let now = clock::now();
             let (status, record) = access_status(&view, &caller.request_for(*key, request), now);
             self.observe_use(&record).await;
+            let ending = tenant.keys.get(key).map(|key| key.unopposed_ends()).unwrap_or_default();
+            for (version, _) in ending.iter().filter(|(version, _)| versions.contains(version)) {
+                self.observe_use(&AuditRecord { version: Some(*version), ..record.clone() }).await;
+            }
             let (status, end) = match status {
                 AccessStatus::Holds(_) => (status, None),
                 AccessStatus::Ended(terms) if record.cause() == Some(Reason::MembershipEnded) => {

@@ -10,9 +10,6 @@ use super::fleets::OwnVersion;
 use super::{Facts, Key, Keyring, Reading, Root};
 use crate::model::generations::{self, Generation, KeyringCreation};
 
-/// An hour in milliseconds.
-const HOUR: u64 = 3_600_000;
-
 /// The generation that a version is sealed to, and the version's author.
 type Made = (GenerationRef, PrincipalId);
 
@@ -55,45 +52,16 @@ impl Reading<'_, '_> {
         let lifts = self.rights.known_of("lift").filter(names).filter(|lift| self.rights.counts(*lift));
         let lifts: Vec<usize> = lifts.collect();
         match self.log.body(place) {
-            Some(Body::SetKeyState(change)) if change.state == KeyState::Destroyed => {
-                let is_in_time = |at: WallTime| {
-                    at.0 + HOUR <= self.erased_after(place) || self.is_interrupted(place) || self.has_stopped(place)
-                };
-                lifts.iter().any(|lift| self.rights.took_effect(*lift).is_some_and(is_in_time))
-            }
+            Some(order) if order.erased_key().is_some() => lifts.iter().any(|lift| {
+                self.is_in_time(place, self.rights.in_effect_since(*lift))
+                    || self.is_interrupted(place)
+                    || self.has_stopped(place)
+            }),
             Some(Body::SetKeyState(change)) if change.state != KeyState::Suspended => {
                 self.undoings(place).into_iter().any(|undoing| lifts.iter().any(|lift| self.saw(*lift, undoing)))
             }
             _ => !lifts.is_empty(),
         }
-    }
-
-    /// Returns the time after which nodes erase a destroyed key: a day after the admins agreed.
-    fn erased_after(&self, destruction: usize) -> u64 {
-        let endorsing = self.log.endorsements(destruction).filter(|voice| self.rights.is_counted(*voice));
-        let signed = endorsing.chain([destruction]).map(|voice| self.log.at(voice).time().0);
-        signed.chain(self.rights.confirmed(destruction).map(|at| at.0)).max().unwrap_or(0) + 24 * HOUR
-    }
-
-    /// Returns true if a destruction still waited in a restored backup, which may lack its cancellation.
-    fn is_interrupted(&self, destruction: usize) -> bool {
-        let restored = self.rights.restored().filter(|restored| !self.saw(destruction, restored.place));
-        restored.and_then(|restored| restored.returned_to).is_some_and(|time| self.erased_after(destruction) > time.0)
-    }
-
-    /// Returns true if a destruction is for lack of use, and a block has a report of need in time.
-    pub(super) fn has_stopped(&self, destruction: usize) -> bool {
-        let id = self.log.id(destruction);
-        let is_in_time = |place: usize| {
-            self.rights.final_since(place).is_some_and(|at| at.0 + HOUR <= self.erased_after(destruction))
-        };
-        let declares = |place: &usize| {
-            matches!(self.log.body(*place), Some(Body::DeclareUnused(all)) if all.contains(&id))
-                && self.log.author(*place) == self.log.author(destruction)
-        };
-        let reports = |place: &usize| self.log.body(*place) == Some(&Body::ReportNeed(id));
-        self.counting("declare-unused").into_iter().filter(declares).any(is_in_time)
-            && self.counting("report-need").into_iter().filter(reports).any(is_in_time)
     }
 
     /// Returns the end of each machine's last loan of a key. Of concurrent loans, the shortest counts.
@@ -128,6 +96,7 @@ impl Reading<'_, '_> {
         let changes: Vec<usize> = changes.collect();
         let versions = self.counting("add-version");
         let attributes = self.counting("set-attributes");
+        let (erased, ended) = (self.erased_keys(), self.ended_versions());
         let lent = self.counting("lend-key");
         let mut creations: BTreeMap<KeyId, Vec<usize>> = voted.keys().map(|id| (*id, Vec::new())).collect();
         creations.extend(self.log.keys().map(|(id, places)| (id, places.to_vec())));
@@ -185,7 +154,9 @@ impl Reading<'_, '_> {
             let rightful = versions.iter().rev().find(|(_, (_, is_rightful))| *is_rightful);
             let (newest, origin) = rightful.or(versions.last()).map(|(version, (made, _))| (*version, *made)).unzip();
             let (sealed_to, author) = origin.unzip();
-            let versions = versions.into_iter().map(|(version, _)| version).collect();
+            let versions: Vec<VersionId> = versions.into_iter().map(|(version, _)| version).collect();
+            let ended = versions.iter().copied().filter(|version| ended.contains(&(id, *version))).collect();
+            let is_erased = state == KeyState::Destroyed && erased.contains(&id);
             let set = attributes.iter().filter_map(|place| match self.log.body(*place) {
                 Some(Body::SetAttributes(new)) if (new.key, new.keyring) == (id, keyring) => Some((*place, new.record)),
                 _ => None,
@@ -195,7 +166,10 @@ impl Reading<'_, '_> {
             let owner = self.owner(id, named.chain(own.map(|own| Some(&own.owner))).collect());
             let owner = owner.map(|first| self.heir(id, first));
             let loans = self.loans(id, &lent);
-            keys.insert(id, Key { keyring, versions, newest, sealed_to, author, state, attributes, owner, loans });
+            keys.insert(
+                id,
+                Key { keyring, versions, newest, sealed_to, author, state, is_erased, ended, attributes, owner, loans },
+            );
         }
         keys
     }

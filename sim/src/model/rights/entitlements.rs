@@ -197,7 +197,9 @@ impl<'s> Rights<'s> {
             | Body::SetInheritance(_)
             | Body::LendKey(_)
             | Body::DeclareUnused(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
-            Body::WaiveProof(_) | Body::WaiveBackup(_) => tenant && self.is_at_level_7() && self.is_admin(from, &who),
+            Body::WaiveProof(_) | Body::WaiveBackup(_) | Body::EndVersion(_) => {
+                tenant && self.is_at_level_7() && self.is_admin(from, &who)
+            }
             Body::UndoDeactivations(undone) => {
                 let has_rights = self.admins_from(from).contains(&undone.author)
                     || self.placed(from).contains_key(&undone.author)

@@ -564,7 +564,7 @@ impl Writer {
             }),
             20 => self.some(view, key).map(|(key, keyring)| {
                 let state = [KeyState::Suspended, KeyState::Deactivated, KeyState::Destroyed][self.pick(3)];
-                Body::SetKeyState(KeyStateChange { key, keyring, state })
+                Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false })
             }),
             21 => {
                 let scope = self.scope(view);

@@ -337,7 +337,7 @@ fn the_most_restrictive_key_state_wins_and_destruction_needs_two_admins() {
     let mut pen = Pen::new();
     let (wish, last) = pen.set_up_tenant(CustodyClass::Quorum, "aws/a");
     let keyring = pen.facts().keys[&wish.key].keyring;
-    let to = |state| Body::SetKeyState(KeyStateChange { key: wish.key, keyring, state });
+    let to = |state| Body::SetKeyState(KeyStateChange { key: wish.key, keyring, state, is_unused: false });
     pen.say("ann", &[last], &to(KeyState::Deactivated));
     pen.say("bob", &[last], &to(KeyState::Suspended));
     assert_eq!(pen.facts().keys[&wish.key].state, KeyState::Deactivated);

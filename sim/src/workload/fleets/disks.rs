@@ -2,7 +2,8 @@
 
 use keymesh_mesh::custody::message::CustodyMessage;
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Body, Inheritance, KeyState, KeyStateChange, Loan, NewFleet};
+use keymesh_mesh::state::authority::Rule;
+use keymesh_wire::body::{Body, Inheritance, KeyState, KeyStateChange, Loan, NewFleet, VersionEnd};
 use keymesh_wire::disks::{Content, DiskClaim, DiskReport, Wish};
 use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::time::WallTime;
@@ -50,7 +51,16 @@ impl Run {
             |wanted: KeyState| move |state: &TenantState| state.keys.get(&key).is_some_and(|key| key.state == wanted);
         self.wait_for_tenant(node, "the unused key is withheld", |state| !is(KeyState::Active)(state))?;
         self.report(owner, Content::Presence(vec![key]), &self.hosts(self.document()));
-        self.wait_for_tenant(node, "the destruction of a wanted key stops", is(KeyState::Suspended))
+        self.wait_for_tenant(node, "the destruction of a wanted key stops", is(KeyState::Suspended))?;
+        // Nothing asks for this version, so it ends if the run lasts a day.
+        let state = self.tenant_at(node)?;
+        let first = state.keys.get(&key).and_then(|key| key.versions.first());
+        let end =
+            first.map(|first| Body::EndVersion(VersionEnd { key, version: first.wrapped.version, is_unused: true }));
+        match end.filter(|end| state.is_in_use(end)) {
+            Some(end) => self.decide(node, self.document(), &end).map(drop),
+            None => Ok(()),
+        }
     }
 
     /// Gives the fleet `web` a long term, a high limit and these `rules`, and launches machines in it. Returns `None` if there are
@@ -74,14 +84,18 @@ impl Run {
         Ok(Some(members))
     }
 
-    /// Lets all admins sign a destruction, which its author then declares to be for lack of use.
+    /// Lets all admins sign a destruction for lack of use. Below level 7, its author declares that afterwards.
     pub(super) fn destroy_unused(&mut self, node: usize, key: KeyId) -> Option<StatementId> {
-        let change = KeyStateChange { key, keyring: self.fleet_keyring(), state: KeyState::Destroyed };
-        self.state(node, TENANT)?.keys.get(&key)?;
+        let state = self.state(node, TENANT).filter(|state| state.keys.contains_key(&key))?;
+        let is_unused = state.has(Rule::BLOCKS_DECIDE_ERASURES);
+        let change = KeyStateChange { key, keyring: self.fleet_keyring(), state: KeyState::Destroyed, is_unused };
         let signers = self.signers(node, self.document());
         let destruction = self.world.sign_together(node, self.document(), &signers, &Body::SetKeyState(change));
         let id = destruction.first()?.id();
         self.submit_all(node, &destruction).ok()?;
+        if is_unused {
+            return Some(id);
+        }
         let signers = self.signers(node, self.document());
         let declaration =
             self.world.sign_together(node, self.document(), signers.get(..1)?, &Body::DeclareUnused(vec![id]));

@@ -9,7 +9,7 @@ use crate::lives::model::Data;
 pub const STEPS: &[Step] = &[
     Step {
         name: "add-gateway",
-        weight: |model| model.weight(!model.has_clients && !model.gave_up_clients && model.has_room(), 8),
+        weight: |model| model.weight(!model.has_clients && model.has_room(), 8),
         run: |life| {
             let machine = life.dice.name("gateway");
             machines::enrol(life, &machine)?;

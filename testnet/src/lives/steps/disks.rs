@@ -152,6 +152,10 @@ fn owners_return(life: &mut Life) -> Result<(), Fault> {
     life.soon(|| Ok(start(life, chosen)?.agent.json(words(&join_line(&disk)))?))?;
     time::pass(life, 130)?;
     life.may_agree(&format!("key destroy --orphaned 30d --keyring default/{FLEET}"))?;
+    // An outage can outlast the deadline.
+    if life.dice.one_in(2, "outage") {
+        time::pass(life, 2)?;
+    }
     let members = numbers(&life.model, |_| true);
     for number in members.iter().copied() {
         let (machine, line) = match sign.as_str() {

@@ -117,5 +117,6 @@ fn note_destruction(life: &mut Life, path: &str) -> Result<(), Fault> {
 }
 
 fn set_state(life: &mut Life, path: &str, state: KeyState) {
+    life.model.announced.remove(path);
     life.model.keys.entry(path.to_owned()).and_modify(|key| key.state = state);
 }

@@ -249,7 +249,7 @@ fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
         }
         advice = output(&answer);
         if advice.contains("repeat the command then") {
-            time::pass(life, 2)?;
+            time::pass_erasure(life)?;
         } else if advice.contains("add --machines-ready") {
             configure_machines(life)?;
             line += " --machines-ready";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Step, fleets};
 use crate::clock;
-use crate::lives::fault::Fault;
+use crate::lives::fault::{Check, Fault};
 use crate::lives::life::Life;
 use crate::testnet::TIMEOUT;
 
@@ -19,6 +19,16 @@ pub const STEPS: &[Step] = &[
 
 pub fn days(count: u64) -> Duration {
     Duration::from_secs(count * 24 * 3600)
+}
+
+/// Lets time pass until the erasures that admins have ordered are announced, and then until they are due.
+pub(super) fn pass_erasure(life: &mut Life) -> Result<(), Fault> {
+    pass(life, 2)?;
+    life.soon(|| {
+        let is_late = life.look("status")?.value.to_string().contains("delayed-erasure");
+        Check::Effect.require(!is_late, "no block announces an erasure")
+    })?;
+    pass(life, 1)
 }
 
 pub fn pass(life: &mut Life, count: u64) -> Result<(), Fault> {

@@ -112,15 +112,25 @@ fn every_node_confirms_that_it_erased_a_destroyed_key(mesh: &ReadyMesh) {
     run(&admin, &["key", "destroy", OWN, "--yes"], 0);
     wait_for(mesh, TIMEOUT, &["key", "destroy", OWN, "--status"], "no node has confirmed the erasure yet");
     net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know");
-    net.stop(&net.all(), TIMEOUT);
-    for node in &net.nodes {
-        let config = node.dir.join("node.toml");
-        let text = fs::read_to_string(&config).expect("a configuration");
-        let tomorrow = text.replace("clock_offset_ms = 0", "clock_offset_ms = 86400000");
-        assert_ne!(tomorrow, text);
-        fs::write(&config, tomorrow).expect("written");
-    }
-    net.start(&net.all()).expect("started a day later");
+    let move_clocks = |from: u64, to: u64| {
+        net.stop(&net.all(), TIMEOUT);
+        for node in &net.nodes {
+            let config = node.dir.join("node.toml");
+            let text = fs::read_to_string(&config).expect("a configuration");
+            let [before, after] = [from, to].map(|hours| format!("clock_offset_ms = {}", hours * 3_600_000));
+            assert!(text.contains(&before));
+            fs::write(&config, text.replace(&before, &after)).expect("written");
+        }
+        net.start(&net.all()).expect("started later");
+    };
+    let erase_after = || run(&admin, &["--json", "key", "show", OWN], 0);
+    let planned = erase_after();
+    // The outage outlasts the deadline, so the first block after it postpones the erasure.
+    move_clocks(0, 48);
+    let is_announced = || Ok(if erase_after() == planned { Err(planned.clone()) } else { Ok(()) });
+    net.wait("the announcement", TIMEOUT, is_announced).expect("a block");
+    net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know");
+    move_clocks(48, 49);
     wait_for(mesh, CONFIRMATION, &["key", "destroy", OWN, "--status"], "erased by all nodes: n1, n2 and n3");
     let report = net.dir.join("destroyed.html");
     let text = run(&admin, &["report", "destroyed", "--html", &report.display().to_string()], 0);

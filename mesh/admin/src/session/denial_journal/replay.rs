@@ -239,7 +239,7 @@ fn revoke_plain_keys(document: &Document, decision: &Decision, old: &ReplacedAge
 fn twin_body(denial: &CheckedStatement) -> Option<Body> {
     match denial.body()? {
         Body::SetKeyState(change) if change.state != KeyState::Active => {
-            Some(Body::SetKeyState(KeyStateChange { state: KeyState::Suspended, ..change.clone() }))
+            Some(Body::SetKeyState(KeyStateChange { state: KeyState::Suspended, is_unused: false, ..change.clone() }))
         }
         Body::Halt(halt) => {
             let mut twin = halt.clone();

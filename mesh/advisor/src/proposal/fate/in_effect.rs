@@ -2,7 +2,7 @@
 
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, Forgetting, ReplacedAgents};
+use keymesh_wire::body::{Body, Ending, Forgetting, ReplacedAgents};
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::statement::CheckedStatement;
 
@@ -77,6 +77,10 @@ pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
         (Body::SetKeyState(change), _, Some(tenant)) => {
             tenant.keys.get(&change.key).is_some_and(|key| key.state == change.state)
         }
+        (Body::EndVersion(end), _, Some(tenant)) => tenant.keys.get(&end.key).is_some_and(|key| {
+            let version = key.versions.iter().find(|version| version.wrapped.version == end.version);
+            version.is_some_and(|version| version.ending > Some(Ending::Stopped)) && is_latest()
+        }),
         (Body::ForgetInstances(Forgetting::After(after)), _, Some(tenant)) => tenant.forget_after == *after,
         (Body::SetOwner(new), _, Some(tenant)) => {
             is_latest()

@@ -182,7 +182,10 @@ fn an_ended_membership_hides_no_decision_from_an_open_volume() {
         assert_eq!(fleet.refusal_if("a", key, Assume::KeyInUse), Some(Reason::MembershipEnded));
         fleet.mesh.tenant.sign("ann", &policy("forbid(principal, action, resource);"));
         assert_eq!(fleet.refusal_if("a", key, Assume::KeyInUse), Some(Reason::Forbidden));
-        fleet.mesh.tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended }));
+        fleet.mesh.tenant.sign(
+            "ann",
+            &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Suspended, is_unused: false }),
+        );
         assert_eq!(fleet.refusal_if("a", key, Assume::KeyInUse), Some(Reason::KeySuspended));
     }
 }

@@ -158,7 +158,12 @@ fn large_ciphertexts_count_until_their_key_is_destroyed() {
     scene.restart_after_block(limits);
     assert_eq!(scene.flood(|scene| scene.create_key("gus", 60_000)).0, 0);
     let key: KeyId = key_id(&scene.document().id(), &who("gus"), &nonce("k0"));
-    let destroy = Body::SetKeyState(KeyStateChange { key, keyring: scene.mesh.keyring, state: KeyState::Destroyed });
+    let destroy = Body::SetKeyState(KeyStateChange {
+        key,
+        keyring: scene.mesh.keyring,
+        state: KeyState::Destroyed,
+        is_unused: false,
+    });
     let proposal = scene.submit("ann", &destroy, Vec::new()).expect("proposed").statements[0];
     scene.submit("bob", &Body::Endorse(proposal), Vec::new()).expect("endorsed");
     let statements = scene.agree_on_block();

@@ -51,7 +51,7 @@ pub(crate) struct Replace {
     /// Let the custodians erase the old root as soon as nothing needs it
     #[arg(long)]
     retire: bool,
-    /// Give up older versions of keys that only the old root opens, and all data that they protect
+    /// Give up older versions of keys that only the old root opens, unless a machine asks for them within a day
     #[arg(long, conflicts_with_all = ["to", "with", "status"])]
     end_old_versions: bool,
     /// Wait at most this long until the new root is live

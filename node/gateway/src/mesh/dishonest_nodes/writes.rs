@@ -93,7 +93,7 @@ impl Writer {
     fn next_change(&self) -> (WallTime, Changes) {
         let (mut script, mut changes) = (self.script(), Changes::default());
         script.writes += 1;
-        let change = KeyStateChange { key: KEY, keyring: KEYRING, state: KeyState::Deactivated };
+        let change = KeyStateChange { key: KEY, keyring: KEYRING, state: KeyState::Deactivated, is_unused: false };
         changes.bodies.push((WallTime(script.writes), Body::SetKeyState(change)));
         (WallTime(script.writes), changes)
     }

@@ -17,8 +17,8 @@ use keymesh_mesh::release::{ReleaseRequest, RequestHistory};
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, CheckEvidence, ConsoleLink,
     DocumentStatements, Enrol, Enrolled, EvidenceAccepted, FirstBlock, HYBRID_KEY_HEADER, Membership, NodeInfo,
-    OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, Renewed, SessionOpen, SessionOpened, Submit,
-    Submitted,
+    OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, RenewQuery, Renewed, SessionOpen,
+    SessionOpened, Submit, Submitted,
 };
 use keymesh_wire::backup::confirmation::BackupConfirmed;
 use keymesh_wire::disks::DiskAnswer;
@@ -174,13 +174,19 @@ pub(super) async fn sealing_keys(State(shared): Node, Extension(connection): Con
     Ok(Json(shared.node.sealing_keys(&caller, &connection.allowance)?))
 }
 
-pub(super) async fn renew(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Renewed> {
+pub(super) async fn renew(
+    State(shared): Node,
+    Extension(connection): Conn,
+    RawQuery(query): RawQuery,
+    body: Body,
+) -> Answer<Renewed> {
+    let versions = query_of::<RenewQuery>(query.as_deref())?.versions()?;
     let asked: Renew = body::json(body, shared.body_bytes).await?;
     let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
     if caller.tenant != asked.tenant {
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
-    Ok(Json(shared.node.renew(&caller, &asked.keys, &connection.allowance).await?.into()))
+    Ok(Json(shared.node.renew(&caller, &asked.keys, &versions, &connection.allowance).await?.into()))
 }
 
 pub(super) async fn report_disks(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<DiskAnswer> {

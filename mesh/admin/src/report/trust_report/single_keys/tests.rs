@@ -55,7 +55,7 @@ fn statement(below: &mut impl FnMut(usize) -> usize, scopes: [Scope; 3], (keyrin
         }),
         _ => {
             let state = [KeyState::Suspended, KeyState::Deactivated, KeyState::Destroyed][below(3)];
-            Body::SetKeyState(KeyStateChange { key, keyring, state })
+            Body::SetKeyState(KeyStateChange { key, keyring, state, is_unused: false })
         }
     }
 }

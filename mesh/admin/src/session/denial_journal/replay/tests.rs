@@ -59,7 +59,12 @@ impl Past {
     }
 
     fn destruction(&self) -> Body {
-        Body::SetKeyState(KeyStateChange { key: self.key, keyring: self.keyring, state: KeyState::Destroyed })
+        Body::SetKeyState(KeyStateChange {
+            key: self.key,
+            keyring: self.keyring,
+            state: KeyState::Destroyed,
+            is_unused: false,
+        })
     }
 
     /// Returns the state after all admins have signed again in this order. Repeating that signs nothing.
@@ -289,7 +294,8 @@ fn the_deactivation_by_a_removed_admin_returns_as_a_suspension_and_an_own_one_as
     let mut past = Past::new();
     let (key, keyring) = (past.key, past.keyring);
     let state = |past: &Past| past.replayed(&["ann", "bob"]).keys[&key].state;
-    let deactivation = Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated });
+    let deactivation =
+        Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Deactivated, is_unused: false });
     let stolen = past.decide(&["cem"], &deactivation);
     past.decide(&["ann", "bob"], &Body::RemoveAdmin(key_of("cem").principal()));
     assert_eq!(state(&past), KeyState::Suspended);
