@@ -119,7 +119,7 @@ fn end(env: &Env, signed: Vec<SignedPlace>, subject: &Subject) -> Vec<PlaceOutco
             outcome.keys_later = later;
             if subject.principal.is_some_and(|who| !can_act(&changes.held.document, &who)) {
                 (outcome.known_versions, outcome.notes) =
-                    known_versions::read(env, tenant, changes.doors(), &known, &names);
+                    known_versions::read(env, (&changes.held.document, tenant), changes.doors(), &known, &names);
             }
             // A new machine of a service would get other bytes than its data needs.
             let read = outcome.known_versions.iter().filter(|known| known.is_for_services);

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::requests::Delivery;
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, KeyVersion};
-use keymesh_wire::body::KeyState;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, KeyState, key_id};
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
@@ -56,7 +56,7 @@ impl KnownVersion {
 /// Returns the versions of these keys that can still be released, with notes on logs that could not be read completely.
 pub fn read(
     env: &Env,
-    tenant: &TenantState,
+    (document, tenant): (&Document, &TenantState),
     doors: &[Door],
     known: &[KnownKey],
     names: &Names,
@@ -76,7 +76,17 @@ pub fn read(
     }
     notes.sort();
     notes.dedup();
-    let lacks_records = !notes.is_empty() || tenant.last_restore.is_some();
+    (in_use((document, tenant), known, releases, &notes), notes)
+}
+
+/// Finds the machines that use each version. `gaps` describes the releases that may be missing.
+fn in_use(
+    (document, tenant): (&Document, &TenantState),
+    known: Vec<&KnownKey>,
+    releases: Vec<Request>,
+    gaps: &[String],
+) -> Vec<KnownVersion> {
+    let restored = restored_keys(document, tenant);
     let has_access = |instance: &String| {
         let enrolment = tenant.enrolment(instance);
         let mut claims = enrolment.iter().flat_map(|enrolment| &enrolment.claims);
@@ -112,6 +122,7 @@ pub fn read(
         for instance in releases.filter(|release| release.has_receipt).filter_map(|release| release.instance.clone()) {
             by_machine.entry(instance).or_default().has_receipts = true;
         }
+        let lacks_records = !gaps.is_empty() || restored.contains(&known.key);
         let may_be_read = lacks_records && !tenant.gateways.contains_key(&key.keyring);
         let is_for_services = by_machine.is_empty() && (is_read || may_be_read);
         let released: BTreeSet<_> = all
@@ -133,7 +144,20 @@ pub fn read(
             |one: KnownVersion| KnownVersion { exposed_volumes: exposed(one.version), is_for_services, ..one };
         versions.into_iter().map(complete).collect()
     };
-    (known.into_iter().flat_map(of_key).collect(), notes)
+    known.into_iter().flat_map(of_key).collect()
+}
+
+/// Returns the keys from before the last restore. The logs of their releases were lost with the earlier nodes.
+fn restored_keys(document: &Document, tenant: &TenantState) -> BTreeSet<KeyId> {
+    let graph = document.graph();
+    let Some(restore) = tenant.last_restore.and_then(|id| graph.index(&id)) else { return BTreeSet::new() };
+    let earlier = graph.entries().iter().enumerate().filter(|(index, _)| !graph.precedes(restore, *index));
+    let created = earlier.filter_map(|(_, entry)| match entry.statement.body()? {
+        Body::CreateKey(new) => Some(key_id(&document.id(), &entry.statement.author(), &new.nonce)),
+        Body::VoteKey(vote) => Some(vote.key),
+        _ => None,
+    });
+    created.collect()
 }
 
 /// A machine, and a version that it got.
@@ -235,8 +259,33 @@ pub fn describe(versions: &[KnownVersion], name: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_wire::body::Restore;
+
     use super::*;
-    use crate::testing::document::version;
+    use crate::testing::document::{TestDocument, key_of, version};
+
+    #[test]
+    fn services_may_read_the_keys_from_before_a_restore_and_no_later_ones() {
+        let mut tenant = TestDocument::tenant(2);
+        let keyring = tenant.keyring();
+        let old = tenant.key("ann", keyring, "old");
+        tenant.make_block();
+        let for_services = |tenant: &TestDocument, key, gaps: &[String]| {
+            let version = tenant.state().keys[&key].versions[0].wrapped.version;
+            let (path, state, because) = (String::new(), KeyState::Active, BTreeSet::new());
+            let known = KnownKey { key, path, state, version, is_newest: true, because, versions: vec![version] };
+            in_use((&tenant.document, tenant.state()), vec![&known], Vec::new(), gaps)[0].is_for_services
+        };
+        assert!(!for_services(&tenant, old, &[]));
+        let (block, nodes) =
+            (tenant.document.blocks().last().expect("a block").proposal, vec![key_of("n1").principal()]);
+        let restore = tenant.sign("ann", &Body::Restore(Restore { block, nodes, heads: None }));
+        tenant.sign("bob", &Body::Endorse(restore));
+        tenant.make_block();
+        let new = tenant.key("ann", keyring, "new");
+        assert_eq!([old, new].map(|key| for_services(&tenant, key, &[])), [true, false]);
+        assert!(for_services(&tenant, new, &["n1 did not answer".to_owned()]));
+    }
 
     #[test]
     fn a_gateway_gets_no_advice_about_volumes() {
