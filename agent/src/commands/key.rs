@@ -276,8 +276,7 @@ fn read_kept(settings: &mut Settings, key: KeyId, service: &ServiceKey) -> Resul
     let ServiceKey { wanted, newest } = service;
     let kept = KeptVersion::of(&settings.identity_path(), key);
     if *newest || wanted.key_version.is_some() {
-        let is_kept = !newest && kept.read().is_ok_and(|kept| kept == wanted.key_version);
-        return read(settings, key, wanted, (!is_kept).then_some(NewUse::Service));
+        return read(settings, key, wanted, kept.use_of(wanted.key_version));
     }
     let Some(version) = kept.read()? else {
         let got = read(settings, key, wanted, Some(NewUse::Service))?;

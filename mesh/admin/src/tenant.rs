@@ -13,7 +13,7 @@ use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, MaskScope, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::suite::LEVEL;
+use keymesh_wire::suite::{LEVEL, Level};
 use serde::Serialize;
 
 use self::placement::{placement, send_placements};
@@ -162,6 +162,20 @@ pub fn place(env: &Env, who: &str, leases: bool, own: Option<bool>) -> Result<Pl
 }))
 }
 
+/// Returns an error if one of these nodes has reported that it could not serve a new tenant.
+fn ensure_upgraded<'c>(
+    nodes: impl Iterator<Item = &'c NodeCard>,
+    levels: &BTreeMap<NodeId, Level>,
+) -> Result<(), AdminError> {
+    let old = nodes.filter(|card| levels.get(&card.node).is_some_and(|level| *level < LEVEL));
+    let old: Vec<String> = old.map(|card| card.name.clone()).collect();
+    if old.is_empty() {
+        return Ok(());
+    }
+    let what = format!("a new tenant has the newest rules, which the software of {} does not know", list_words(&old));
+    Err(AdminError::new(ErrorKind::Refused, what).hint("first upgrade these nodes"))
+}
+
 /// Returns the nodes on which a tenant is to be placed, with their placements.
 fn placements(mesh: &MeshState, create: &NewTenant) -> Result<Vec<(NodeCard, Placement)>, AdminError> {
     let cards: Vec<&NodeCard> = if create.zones.is_empty() && create.nodes.is_empty() {
@@ -238,14 +252,7 @@ pub fn create(env: &Env, create: NewTenant) -> Result<Procedure<CreatedTenant>, 
     let warning = Admins::new(admins.len(), Role::Admin).warning();
     let known = env.mesh_document()?;
     let placed = placements(known.mesh(), &create)?;
-    let levels = node_levels(env);
-    let old = placed.iter().filter(|(card, _)| levels.get(&card.node).is_some_and(|level| *level < LEVEL));
-    let old: Vec<String> = old.map(|(card, _)| card.name.clone()).collect();
-    if !old.is_empty() {
-        let what =
-            format!("a new tenant has the newest rules, which the software of {} does not know", list_words(&old));
-        return Err(AdminError::new(ErrorKind::Refused, what).hint("first upgrade these nodes"));
-    }
+    ensure_upgraded(placed.iter().map(|(card, _)| card), &node_levels(env))?;
     let genesis = TenantGenesis {
         mesh,
         name: create.name.clone(),
@@ -384,6 +391,16 @@ pub fn describe(env: &Env, edits: Vec<EditOp>) -> Result<Plan, AdminError> {
 mod tests {
     use super::*;
     use crate::testing::golden::assert_json_matches;
+    use crate::testing::values::node_card;
+
+    #[test]
+    fn a_tenant_is_not_created_on_a_node_with_older_rules() {
+        let cards = [1, 2].map(node_card);
+        let levels = BTreeMap::from([(cards[0].node, LEVEL), (cards[1].node, Level(6))]);
+        assert!(ensure_upgraded(cards[..1].iter(), &levels).is_ok());
+        let error = ensure_upgraded(cards.iter(), &levels).expect_err("refused");
+        assert!(error.kind == ErrorKind::Refused && error.to_string().contains("n2"), "{error}");
+    }
 
     #[test]
     fn changes_of_tenants() {

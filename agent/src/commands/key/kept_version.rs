@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::ids::{KeyId, VersionId};
+use keymesh_wire::receipt::NewUse;
 use keymesh_wire::text;
 
 use crate::commands::failure::Failure;
@@ -36,6 +37,12 @@ impl KeptVersion {
         })
     }
 
+    /// Returns the use for which a `named` version, or else the newest, has to be in a backup. Data already depends on the kept one.
+    pub fn use_of(&self, named: Option<VersionId>) -> Option<NewUse> {
+        let is_kept = named.is_some() && self.read().is_ok_and(|kept| kept == named);
+        (!is_kept).then_some(NewUse::Service)
+    }
+
     pub fn write(&self, version: VersionId) -> Result<(), Failure> {
         let write = || -> io::Result<()> {
             self.0.parent().map(fs::create_dir_all).transpose()?;
@@ -48,5 +55,21 @@ impl KeptVersion {
                 path(&self.0)
             ))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_kept_version_waits_for_no_backup() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let kept = KeptVersion::of(&dir.path().join("agent.key"), KeyId::from_bytes([1; 32]));
+        let [first, second] = [1, 2].map(|byte| VersionId::from_bytes([byte; 16]));
+        let waits = || [Some(first), Some(second), None].map(|named| kept.use_of(named).is_some());
+        assert_eq!(waits(), [true; 3]);
+        assert!(kept.write(first).is_ok());
+        assert_eq!(waits(), [false, true, true]);
     }
 }

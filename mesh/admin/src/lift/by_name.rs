@@ -108,3 +108,26 @@ fn restricted(tenant: &TenantState, text: &str) -> Result<Vec<Restriction>, Admi
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::body::{Body, KeyStateChange};
+
+    use super::*;
+    use crate::testing::document::TestDocument;
+
+    #[test]
+    fn a_compromised_key_is_found_unless_a_revoked_machine_has_its_name() {
+        let mut tenant = TestDocument::tenant(2);
+        let keyring = tenant.keyring();
+        let key = tenant.key("ann", keyring, "db");
+        let found = |tenant: &TestDocument| {
+            Vec::from_iter(restricted(tenant.state(), "db").expect("one key").into_iter().map(|found| found.id))
+        };
+        assert!(found(&tenant).is_empty());
+        tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Compromised }));
+        assert_eq!(found(&tenant), [key.to_string()]);
+        tenant.sign("ann", &keymesh_documents::revoke("join:db"));
+        assert_eq!(found(&tenant), ["join:db"]);
+    }
+}

@@ -146,6 +146,10 @@ fn clients_count_the_same_admins_as_the_nodes() {
     for line in [&["revoke", &mesh.instance.subject, "--reason", "stolen"][..], &["halt", "--reason", "stolen"]] {
         unconfirmed(&tools["admin"], line);
     }
+    // The only node shows the first denial, but that confirms nothing.
+    for _ in 0..2 {
+        unconfirmed(&tools["admin"], &["key", "suspend", &mesh.quorum.to_string()]);
+    }
     unconfirmed(&tools["bob"], &["admin", "remove", "bob"]);
     let (counted, shown) = count_admins(&mesh);
     assert_eq!((counted.admins().admins.len(), shown.admins.len()), (2, 1));
