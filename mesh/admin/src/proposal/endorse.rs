@@ -70,15 +70,7 @@ fn endorse_in_documents(
         let weak = weak.filter(|weak| weak.can_gain() && !weak.present.contains(&me)).map(|weak| weak.statement);
         let all = waiting.map(|pending| pending.statement).chain(weak);
         let mut mine: Vec<StatementId> = all.filter(|id| targets.contains(id)).collect();
-        // Changes come first, because a single rival would close them. A correction comes after what it corrects, and a rise after its
-        // marks.
-        mine.sort_by_cached_key(|id| {
-            (
-                upgrade::rise_of(place.document(), id),
-                place.document().steps_of(id).is_empty(),
-                place.document().graph().index(id),
-            )
-        });
+        mine.sort_by_cached_key(|id| turn(place.document(), id));
         if mine.is_empty() {
             continue;
         }
@@ -156,7 +148,7 @@ fn endorse_in_documents(
     let planned: Vec<PlannedChange> = acts.iter().flat_map(|(changes, _)| PlannedChange::all(env, changes)).collect();
     Ok(Draft::with(acts).changes(planned).warn([losses, notes.clone()].concat()).then(move |env, acts| {
         let mut report = EndorsementReport { notes, refused, ..EndorsementReport::default() };
-        for (changes, mine) in acts {
+        for (changes, mut mine) in acts {
             // The first nodes of a new mesh learn of each other only from this command.
             let is_mesh = changes.held.document.mesh().is_some();
             let (doors, signer) = (changes.doors().to_vec(), changes.signer.clone());
@@ -165,6 +157,13 @@ fn endorse_in_documents(
                 if is_mesh { changes.send_everything(env)? } else { changes.send(env, NodeSelection::All)? };
             for (id, _) in &mine {
                 if premature.contains(id) {
+                    // An earlier replacement of this command was not endorsed yet when the plan was made.
+                    if let Some((proposal, outdated)) = sent.held.find(id).zip(why_refused(&sent.held.document, id)) {
+                        let error = refusal(proposal, outdated, sent.held.document.tenant().map(|tenant| &tenant.name));
+                        report.notes.push(format!("WARNING: {error}"));
+                        report.refused.push(*id);
+                        continue;
+                    }
                     sent = replace::endorse_when_ready(env, resume(sent.held), *id)?;
                 }
                 let document = &sent.held.document;
@@ -172,6 +171,7 @@ fn endorse_in_documents(
                     generation::open_missing(env, resume(sent.held.clone()), Some(root))?;
                 }
             }
+            mine.retain(|(id, _)| !report.refused.contains(id));
             let mut place = PlaceEndorsements::of(name_of(&sent.held.document), &sent, mine);
             for one in place.endorsed.iter_mut().filter(|one| one.effective) {
                 if let Some((level, names)) = rises.get(&one.statement)
@@ -185,6 +185,16 @@ fn endorse_in_documents(
         }
         Ok(report)
     }))
+}
+
+/// Orders the endorsements of one command.
+///
+/// Changes come first, because a single rival would close them. A correction comes after what it corrects, and a rise after its marks.
+/// A destruction comes after the assignments and loans that outdate it.
+pub(super) fn turn(document: &Document, id: &StatementId) -> impl Ord + use<> {
+    let body = document.graph().get(id).and_then(CheckedStatement::body);
+    let destroys = matches!(body, Some(Body::SetKeyState(_)));
+    (upgrade::rise_of(document, id), destroys, document.steps_of(id).is_empty(), document.graph().index(id))
 }
 
 /// Like [`endorse`], for proposals that were just listed. For routine ones, it does not read the tenant's document.
@@ -301,6 +311,8 @@ fn command_of(proposal: &Body) -> Option<&'static str> {
         Body::TrustEvidence(root) if root.kind == EvidenceKind::OidcToken => "issuer trust",
         Body::TrustEvidence(_) => "evidence trust",
         Body::ReshareRoot(_) => "root reshare",
+        Body::ReplaceRoot(_) | Body::RetireRoot(_) => "root replace",
+        Body::Resume(_) => "halt lift",
         Body::RequireBackup(_) => "backup require",
         Body::WaiveBackup(_) => "backup waive",
         _ => return None,
@@ -601,7 +613,7 @@ mod tests {
     }
 
     #[test]
-    fn a_destruction_from_before_a_restore_gets_a_warning() {
+    fn a_destruction_from_before_a_restore_is_refused() {
         let mut tenant = TestDocument::tenant(2);
         tenant.make_block();
         let (key, keyring) = (KeyId::from_bytes([2; 32]), KeyringId::from_bytes([3; 32]));
@@ -613,8 +625,7 @@ mod tests {
         let restore = tenant.sign("ann", &Body::Restore(Restore { block, nodes, heads: None }));
         tenant.sign("bob", &Body::Endorse(restore));
         let fresh = tenant.sign("ann", &destruction);
-        let is_warned = [stale, fresh].map(|id| matches!(warnings(&tenant, &id)[..], [Warning::Predates { .. }]));
-        assert_eq!(is_warned, [true, false]);
+        assert_eq!([stale, fresh].map(|id| why_refused(&tenant.document, &id).is_some()), [true, false]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The warnings that follow from other statements of the document.
 
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::{Body, Issuer, KeyState, NewFleet, Person, Scope};
+use keymesh_wire::body::{Body, Issuer, NewFleet, Person, Scope};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::statement::CheckedStatement;
@@ -48,7 +48,6 @@ pub(super) fn of_later_decision(fates: &Fates<'_>, id: &StatementId) -> Option<W
         harm: match body {
             Some(Body::SetFleet(_)) => Harm::ClosesFleet,
             Some(Body::SetOwner(new)) if new.owner.is_some() => Harm::LeavesNoOwner,
-            Some(Body::SetKeyState(new)) if new.state == KeyState::Destroyed => Harm::OnlySuspends,
             _ => Harm::NoEffect,
         },
     })

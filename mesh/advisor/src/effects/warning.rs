@@ -177,7 +177,6 @@ pub enum Harm {
     NoEffect,
     ClosesFleet,
     LeavesNoOwner,
-    OnlySuspends,
 }
 
 impl Warning {

@@ -196,7 +196,6 @@ impl fmt::Display for Warning {
                     Harm::NoEffect => "do less than it says",
                     Harm::ClosesFleet => "do nothing, or close the fleet",
                     Harm::LeavesNoOwner => "do nothing, or leave the key without an owner",
-                    Harm::OnlySuspends => "do nothing, or only suspend the key",
                 };
                 write!(
                     f,

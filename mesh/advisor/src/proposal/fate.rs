@@ -11,8 +11,8 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, Role, Scope, Target};
-use keymesh_wire::ids::StatementId;
+use keymesh_wire::body::{Body, Loan, OwnerChange, Role, Scope, Target};
+use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::{EndorsementRule, Order};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::Millis;
@@ -20,7 +20,7 @@ use serde::Serialize;
 
 pub use self::in_effect::{contradicts, holds};
 use super::list::{Proposal, as_steps, decisions_of, given_roles};
-use super::objects::{Object, touched};
+use super::objects::{Object, Touched, touched};
 use crate::names::gateway_name;
 
 /// The time for which nodes count a signature. The test of fates compares it with the core.
@@ -158,6 +158,16 @@ impl<'d> Fates<'d> {
         self.document.graph().contains(id) && self.later_decisions(id).is_empty()
     }
 
+    /// Returns true if no later decision in effect has replaced or lifted what a statement has set.
+    fn is_latest(&self, id: &StatementId) -> bool {
+        let Some(index) = self.document.graph().index(id) else { return false };
+        let Touched { writes: mut own, relies_on, .. } = self.touched_by(index);
+        own.retain(|object| relies_on.contains(object));
+        own.push(Object::Lift(*id));
+        let is_later = |other: usize| !self.precedes(other, index) && self.document.authority().is_effective(other);
+        !self.writers_of(own).any(|other| other != index && is_later(other))
+    }
+
     /// Returns the decisions in effect that a single statement relies on, but does not build on.
     pub(crate) fn later_decisions(&self, id: &StatementId) -> Vec<&'d CheckedStatement> {
         let (graph, authority) = (self.document.graph(), self.document.authority());
@@ -178,7 +188,7 @@ impl<'d> Fates<'d> {
             .map(|step| (step.step_target(), step))
             .collect();
         let is_own = |body: &Body| as_steps(body.clone()).iter().any(|step| own.get(&step.step_target()) == Some(step));
-        for other in decisions.iter().flat_map(|body| self.writers_of(touched(body).relies_on)) {
+        for other in decisions.iter().flat_map(|body| self.writers_of(touched(self.document, body).relies_on)) {
             if let Some(proposal) = Proposal::find(self.document, &self.name(other))
                 && let Some(body) = self.statement(other).body().filter(|body| !is_own(body))
             {
@@ -209,7 +219,8 @@ impl<'d> Fates<'d> {
         let steps = authority.steps_of(index);
         if steps.is_empty() {
             let changed = || unseen_rival(index).map(|by| Outdated::Changed { by: self.name(by), kind: self.kind(by) });
-            return self.fulfilment(index).map(|by| Outdated::Fulfilled { by }).or_else(changed);
+            let with_its_root = || self.fate(&new_root(body)?).outdated();
+            return self.fulfilment(index).map(|by| Outdated::Fulfilled { by }).or_else(changed).or_else(with_its_root);
         }
         steps.into_iter().zip(1..).find_map(|(decision, step)| {
             // The next block would close the change.
@@ -295,9 +306,9 @@ impl<'d> Fates<'d> {
     fn was_seen(&self, decision: usize, proposal: usize) -> bool {
         let [earlier, later] = [decision, proposal].map(|index| self.statement(index));
         let is_change = earlier.is_step() || matches!(later.body(), Some(Body::ProposeChange(_)));
-        match !is_change && earlier.author() == later.author()
-            || earlier.body().is_none_or(|body| body.targets().is_empty())
-        {
+        let corrects = !is_change && earlier.author() == later.author()
+            || earlier.body().is_none_or(|body| body.targets().is_empty());
+        match corrects && !self.touched_by(proposal).needs_settled_state {
             true => self.precedes(decision, proposal),
             false => self.was_complete(decision, proposal),
         }
@@ -321,6 +332,11 @@ impl<'d> Fates<'d> {
     /// Returns true if one statement came before another. The graph does not know what builds on a revocation, so that counts as
     /// earlier unless it builds on the other statement.
     fn precedes(&self, one: usize, other: usize) -> bool {
+        // A transfer happens in a block, so no author of a statement in that block knew of it.
+        if let Some(Body::VoteTransfer(_)) = self.statement(one).body() {
+            let signed = self.document.blocks().time_of(other);
+            return signed.is_none() || self.document.authority().took_effect(one) < signed;
+        }
         let (graph, is_tracked) = (self.document.graph(), |index| {
             self.statement(index).signed_body().is_some_and(|body| body.properties().order == Order::Pivotal)
         });
@@ -330,16 +346,31 @@ impl<'d> Fates<'d> {
     /// Returns the other statements that write what this one relies on.
     fn relied_on_by(&self, index: usize) -> impl Iterator<Item = usize> {
         let statement = self.statement(index);
-        let mut objects = statement.body().map(touched).unwrap_or_default().relies_on;
+        let mut objects = self.touched_by(index).relies_on;
         objects.push(Object::Lift(statement.id()));
         self.writers_of(objects).filter(move |other| *other != index).chain(self.revocation_of_holder(statement))
     }
 
-    /// Returns the revocation of the machine that a statement gives a role. Nodes would let its agent use that role.
+    /// Returns the revocation of the machine that a statement gives a role, a key or an agent. Nodes would let it use that role, and
+    /// the rest would return with a lift.
     fn revocation_of_holder(&self, statement: &CheckedStatement) -> Option<usize> {
-        let (tenant, (agent, ..)) = (self.document.tenant()?, given_roles(statement.body()?).next()?);
-        let denial = tenant.enrolments_of(&agent).find_map(|(instance, _)| tenant.denial_of(&agent, instance))?;
-        self.document.graph().index(&denial.statement)
+        let tenant = self.document.tenant()?;
+        let of_agent =
+            |agent| tenant.enrolments_of(&agent).find_map(|(instance, _)| tenant.denial_of(&agent, instance));
+        // An instance keeps its keys if only its present agent is revoked.
+        let of_instance = |instance, agent: Option<PrincipalId>| {
+            tenant.denial_of(&agent.unwrap_or(PrincipalId::from_bytes([0; 32])), instance)
+        };
+        let denial = match statement.body()? {
+            Body::LendKey(loan) if loan.until.0 == 0 => None,
+            Body::SetOwner(OwnerChange { owner: Some(machine), .. }) | Body::LendKey(Loan { machine, .. }) => {
+                of_instance(&machine.instance, None)
+            }
+            Body::ReplaceAgents(old) => of_instance(&old.instance, old.successor),
+            Body::BeginHistory(new) => of_agent(new.agent),
+            other => of_agent(given_roles(other).next()?.0),
+        };
+        self.document.graph().index(&denial?.statement)
     }
 
     /// Returns the other statements for which nodes would close a change with this decision.
@@ -362,13 +393,15 @@ impl<'d> Fates<'d> {
         // The frame has no revocations of fleets.
         let tenant = self.document.tenant().into_iter();
         let revoked = tenant.flat_map(|tenant| tenant.fleets.keys().filter_map(|fleet| tenant.denial_of_fleet(fleet)));
-        for index in graph.frame().iter().copied().chain(revoked.filter_map(|denial| graph.index(&denial.statement))) {
+        let revoked = revoked.filter_map(|denial| graph.index(&denial.statement));
+        for index in graph.frame().iter().copied().chain(revoked).chain(self.recent_transfers()) {
             let Some(body) = self.statement(index).body() else { continue };
             let targets = body.targets();
             if let [issuer @ Target::Issuer(_), definition] = &targets[..] {
                 definitions.insert((Object::End(issuer.clone()), Object::End(definition.clone())));
             }
-            for object in BTreeSet::from_iter(targets.into_iter().map(Object::Value).chain(touched(body).writes)) {
+            let writes = self.touched_by(index).writes;
+            for object in BTreeSet::from_iter(targets.into_iter().map(Object::Value).chain(writes)) {
                 writers.entry(object).or_default().push(index);
             }
         }
@@ -378,6 +411,23 @@ impl<'d> Fates<'d> {
             writers.entry(issuer).or_default().extend(distrusts);
         }
         writers
+    }
+
+    /// Returns the transfers since the first waiting proposal that relies on one. The frame has none, and nodes close changes for them.
+    fn recent_transfers(&self) -> impl Iterator<Item = usize> {
+        let (graph, authority) = (self.document.graph(), self.document.authority());
+        let relies_on_one = |index: &usize| {
+            self.touched_by(*index).relies_on.iter().any(|one| matches!(one, Object::Transfer(_) | Object::Agent(_)))
+        };
+        let first = Proposal::all(self.document).filter_map(|one| graph.index(&one.id())).filter(relies_on_one).min();
+        (first.unwrap_or(graph.len())..graph.len()).filter(move |index| {
+            authority.block_of_effect(*index).is_some()
+                && matches!(self.statement(*index).body(), Some(Body::VoteTransfer(_)))
+        })
+    }
+
+    fn touched_by(&self, index: usize) -> Touched {
+        self.statement(index).body().map(|body| touched(self.document, body)).unwrap_or_default()
     }
 
     fn statement(&self, index: usize) -> &'d CheckedStatement {
@@ -395,19 +445,27 @@ impl<'d> Fates<'d> {
     }
 }
 
-/// Returns true if a proposal takes something away or ends an emergency. A thief must not block it by changing its object.
+/// Returns the proposal of the root that a decision is for. The decision does nothing without it.
+fn new_root(decision: &Body) -> Option<StatementId> {
+    match decision {
+        Body::NameHolders(set) => Some(set.root.into()),
+        Body::ReplaceRoot(new) => Some(new.by.into()),
+        _ => None,
+    }
+}
+
+/// Returns true for denials, removals, declared losses and the parts of a restore. A thief must not block them by changing their objects.
 fn is_never_refused(document: &Document, body: &Body) -> bool {
     // After a restore, these return as proposals, and admins may have to decide by hand.
     let restored = document.tenant().and_then(|tenant| tenant.restored.as_ref());
     let is_resubmitting = restored.is_some_and(|restored| restored.unconfirmed().next().is_some());
     match body {
         Body::SetOwner(new) => new.owner.is_none() || is_resubmitting,
-        Body::SetFleet(_) => is_resubmitting,
+        Body::SetFleet(_) | Body::ReplaceAgents(_) | Body::Resume(_) => is_resubmitting,
         Body::LendKey(loan) => loan.until.0 == 0,
         Body::WaiveProof(waiver) => waiver.until.is_none(),
         Body::WaiveBackup(until) => until.is_none(),
         Body::SetInheritance(rule) => rule.after.is_none(),
-        Body::SetKeyState(_) | Body::Resume(_) => true,
         other => other.restricts() || other.replaces_voters(),
     }
 }

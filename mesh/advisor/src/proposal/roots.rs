@@ -7,7 +7,7 @@ use keymesh_mesh::state::layout::providers_that_open_alone;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, HolderSet, Reshare, RootReplacement, RootRetirement, RootSpec};
-use keymesh_wire::ids::{NodeId, RootId};
+use keymesh_wire::ids::{KeyringId, NodeId, RootId};
 use serde_json::{Value, json};
 
 use super::Details;
@@ -115,8 +115,8 @@ impl Details {
             with_hardware_terms(all_committees(&specs.iter().map(committee).collect::<Vec<_>>()), terms)
         });
         self.fact("opens_the_new_root", opens);
-        let moves = |id| tenant.keyrings.get(id).is_some_and(|keyring| keyring.root == new.root);
-        let fleets = tenant.fleets.iter().filter(|(_, fleet)| moves(&fleet.definition.keyring));
+        let moving = moving_keyrings(tenant, new);
+        let fleets = tenant.fleets.iter().filter(|(_, fleet)| moving.contains(&fleet.definition.keyring));
         let fleets: Vec<&str> = fleets.map(|(name, _)| name.as_str()).collect();
         if !fleets.is_empty() {
             self.fact("fleets_that_need_a_new_join_file", fleets.join(", "));
@@ -124,8 +124,7 @@ impl Details {
         if let (Some(old), Some((specs, _))) = (tenant.roots.get(&new.root), &by) {
             self.weaknesses(&old.specs(), specs, tenant);
         }
-        let moving = tenant.keyrings.values().filter(|keyring| keyring.root == new.root);
-        self.fact("keyrings", moving.count());
+        self.fact("keyrings", moving.len());
     }
 
     pub(super) fn root_retirement(&mut self, new: &RootRetirement, tenant: &TenantState) {
@@ -195,4 +194,20 @@ impl Details {
         }
         self.json.insert("custodians".to_owned(), json!({"before": before, "after": then.members}));
     }
+}
+
+/// Returns the keyrings that would have another root after a replacement. Each follows the replacements from its first root, so
+/// these include the keyrings that an earlier replacement of the same root has moved.
+fn moving_keyrings(tenant: &TenantState, new: &RootReplacement) -> BTreeSet<KeyringId> {
+    if new.root == new.by || tenant.roots.get(&new.by).is_some_and(|root| root.retired) {
+        return BTreeSet::new();
+    }
+    let next = |root: &RootId| match *root == new.root {
+        true => Some(new.by),
+        false => tenant.roots.get(root)?.replaced_by.filter(|_| *root != new.by),
+    };
+    let moving = tenant.keyrings.iter().filter(|(_, keyring)| {
+        std::iter::successors(Some(keyring.first_root.unwrap_or(keyring.root)), next).last() != Some(keyring.root)
+    });
+    moving.map(|(id, _)| *id).collect()
 }

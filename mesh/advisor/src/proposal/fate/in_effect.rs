@@ -33,7 +33,7 @@ pub fn contradicts(tenant: &PartialState, decision: &Body) -> bool {
 /// Returns true if the state still follows from a statement that took effect, so that repeating it would change nothing.
 pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
     let Some(body) = statement.body() else { return false };
-    let is_latest = || Fates::of(document).builds_on_all(&statement.id());
+    let is_latest = || Fates::of(document).is_latest(&statement.id());
     let admins = document.mesh().map(|mesh| &mesh.admins).or(document.tenant().map(|tenant| &tenant.admins));
     let admin = |who: &PrincipalId| admins.and_then(|admins| admins.get(who));
     match (body, document.mesh(), document.tenant()) {
