@@ -39,14 +39,17 @@ impl Document {
     /// result follows the same rules as the real state. This works at every level, and checks no rights.
     ///
     /// # Errors
-    /// If a body cannot be a step.
+    /// If a body is no rename, and cannot be a step.
     pub fn after<'b>(&self, steps: impl IntoIterator<Item = &'b Body>) -> Result<Arc<DocumentState>, StatementError> {
         let (mut graph, mut fold_cache) = (self.graph.clone(), self.fold_cache.clone());
         // This key has no rights, and its statements never leave the copy.
         let author = Identity::from_seed(Secret32::from_array(&mut [0; 32]));
         let (mut parents, time) = (graph.parents_for_new(), self.authority().now());
         for body in steps {
-            let step = Body::Step(Step::new(self.id().into(), body.clone()));
+            let step = match body {
+                Body::Rename(new) | Body::SetName(new) => Body::SetName(new.clone()),
+                _ => Body::Step(Step::new(self.id().into(), body.clone())),
+            };
             let statement = CheckedStatement::sign(&step, Some(self.id()), parents, time, &author)?;
             parents = vec![statement.id()];
             graph.insert(statement);
