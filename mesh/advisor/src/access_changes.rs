@@ -49,8 +49,18 @@ impl AccessChanges {
         now: WallTime,
         logs: &ApprovalLogs,
     ) -> Self {
+        Self::of_keys(before, after, interleaved_keys(before.tenant(), scopes), now, logs)
+    }
+
+    /// Compares the access to these keys. If there are too many, only owners and borrowers are tried with the last ones.
+    pub(crate) fn of_keys(
+        before: &Arc<TenantView>,
+        after: &Arc<TenantView>,
+        mut keys: Vec<KeyId>,
+        now: WallTime,
+        logs: &ApprovalLogs,
+    ) -> Self {
         let tenant = before.tenant();
-        let mut keys = interleaved_keys(tenant, scopes);
         let (agents, all) = (before.agents.len(), keys.len());
         // The keys that a machine owns or borrows resemble no others, so they are always tried.
         let mut held: BTreeMap<&str, BTreeSet<KeyId>> = BTreeMap::new();

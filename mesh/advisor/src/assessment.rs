@@ -11,10 +11,11 @@ use std::sync::Arc;
 use keymesh_mesh::state::{Document, DocumentState};
 use keymesh_wire::body::{Body, Issuer, KeyState};
 use keymesh_wire::ids::StatementId;
+use keymesh_wire::kinds::EndorsementRule;
 use keymesh_wire::time::WallTime;
 
 pub use self::state::expected_facts;
-use crate::effects::{Effects, Preview, Warning, without_preview};
+use crate::effects::{Effects, Preview, Warning, policies_that_read, without_preview};
 use crate::names::Names;
 use crate::partial_state::PartialState;
 use crate::policy::permits;
@@ -109,6 +110,11 @@ impl Case {
     }
 }
 
+/// Returns true if the author of a statement gets an assessment. A rename needs no endorsement in some tenants, but does the same there.
+pub fn is_assessed(body: &Body) -> bool {
+    body.endorsement_rule() != EndorsementRule::Single || matches!(body, Body::Rename(_))
+}
+
 /// Returns true if a tenant's overview, with the key that a decision names, shows all that the decision does.
 pub fn follows_from_part(decision: &Body, tenant: &PartialState) -> bool {
     let has_owner = |key| tenant.key(key).is_some_and(|key| key.owner.is_some());
@@ -137,6 +143,7 @@ fn can_lock_out(decision: &Body, tenant: &PartialState) -> bool {
             _ => true,
         },
         Body::SetFleet(new) => tenant.whole().is_none_or(|whole| whole.fleets.contains_key(&new.name)),
+        Body::Rename(new) | Body::SetName(new) => policies_that_read(tenant, new.object).next().is_some(),
         Body::AddClient(new) => tenant.client(&new.keyring, &new.name).is_some(),
         Body::SetOwner(new) => new.owner.is_some() && tenant.key(&new.key).is_some_and(|key| key.owner.is_some()),
         Body::TrustEvidence(new) => Issuer::name_in(&new.certificate).is_some_and(|name| tenant.issuer(name).is_some()),

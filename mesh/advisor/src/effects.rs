@@ -4,6 +4,7 @@
 //! each compute them from their own copy, so an author cannot hide anything.
 
 mod comparison;
+mod renames;
 mod warning;
 mod words;
 
@@ -16,12 +17,13 @@ use std::sync::Arc;
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::state::{Document, DocumentState, TenantState};
 use keymesh_mesh::view::{PolicyCache, TenantView};
-use keymesh_wire::body::{Body, Role, Scope};
+use keymesh_wire::body::{Body, Named, Role, Scope};
 use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 pub(crate) use self::comparison::without_preview;
+pub(crate) use self::renames::policies_that_read;
 pub(crate) use self::warning::Harm;
 pub use self::warning::Warning;
 pub use self::words::{warning_lines, with_messages};
@@ -84,7 +86,7 @@ pub struct Preview {
 }
 
 impl Preview {
-    /// Folds a tenant with these steps. Returns `None` if one of them cannot be a step.
+    /// Folds a tenant with these steps. Returns `None` if one of them is no rename, and cannot be a step.
     pub fn of(document: &Document, steps: Vec<Body>) -> Option<Self> {
         Some(Self { before: document.state().clone(), after: document.after(&steps).ok()?, steps })
     }
@@ -98,12 +100,20 @@ impl Preview {
         let after = Arc::new(after?);
         let scopes: BTreeSet<Scope> =
             self.steps.iter().filter_map(|step| affected_scope(before.tenant(), step)).collect();
-        let AccessChanges { loses, gains, loses_without_receipt, complete, .. } =
-            AccessChanges::between(&before, &after, &scopes, now, &ApprovalLogs::default());
+        let renamed = match &self.steps[..] {
+            [Body::Rename(new) | Body::SetName(new)] => Some(new.object),
+            _ => None,
+        };
+        let logs = ApprovalLogs::default();
+        let AccessChanges { loses, gains, loses_without_receipt, complete, .. } = match renamed {
+            Some(Named::Key(key)) => AccessChanges::of_keys(&before, &after, vec![key], now, &logs),
+            _ => AccessChanges::between(&before, &after, &scopes, now, &logs),
+        };
         let affected = |change| Affected::of(before.tenant(), change);
-        let [loses, gains, loses_without_receipt] =
+        let [loses, gains, loses_without_receipt]: [Vec<Affected>; 3] =
             [loses, gains, loses_without_receipt].map(|all| all.into_iter().map(affected).collect());
-        let warnings = comparison::between(before.tenant(), &after, &self.steps);
+        let mut warnings = comparison::between(before.tenant(), &after, &self.steps);
+        warnings.extend(renamed.into_iter().flat_map(|object| renames::warnings(before.tenant(), object, &gains)));
         let cannot_renew = crate::access::cannot_renew(before.tenant(), after.tenant());
         Some(Effects { loses, gains, loses_without_receipt, cannot_renew, warnings, complete })
     }
@@ -119,6 +129,7 @@ fn affected_scope(tenant: &TenantState, step: &Body) -> Option<Scope> {
         // Approvals count only while their authors have the role, which can depend on a delegator's.
         Body::AssignRoles(new) => new.roles.contains(&Role::Approver).then_some(new.scope),
         Body::RevokeGrant(gone) => matches!(gone.role, Role::Approver | Role::Delegator).then_some(gone.scope),
+        Body::Rename(new) | Body::SetName(new) => renames::scope_of(tenant, new.object),
         // Members keep the scope of their first enrolment.
         Body::Revoke(_) => Some(Scope::Tenant),
         _ => None,

@@ -1,6 +1,7 @@
 //! Checks that hold for every kind of decision. Each collects the cases that fail. Give a new kind a row in [`Scene::decisions`].
 
 mod later_decisions;
+mod renames;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! A custodian provides their parents. The signer's right is checked against the tenant's overview, so that the user
 //! learns of a missing right at once; every node checks it again when it receives the statement.
 
-use keymesh_advisor::assessment::follows_from_part;
+use keymesh_advisor::assessment::{follows_from_part, is_assessed};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::graph::Insertion;
@@ -172,7 +172,8 @@ impl BaseState for PartialTenant {
                 None => quorum.overview().pending.iter().any(|proposal| proposal.kind == body.kind()),
             };
             let may_be_equal = may_endorse && (is_pending() || Self::tenant(self).shows(body) == Some(true));
-            let has_effects = may_endorse && !follows_from_part(body, Self::tenant(self));
+            let has_effects =
+                is_assessed(body) && Self::tenant(self).is_admin(who) && !follows_from_part(body, Self::tenant(self));
             if !(may_be_equal || has_effects || may_endorse && self.may_have_missed(body).unwrap_or(true)) {
                 return None;
             }

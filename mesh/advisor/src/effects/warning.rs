@@ -26,6 +26,12 @@ pub enum Warning {
         scope: String,
         forbid: String,
     },
+    /// A rename can change which forbids apply, also to machines that have not enrolled.
+    PolicyReadsNames {
+        scope: String,
+    },
+    /// A forbid refuses a machine only under the old name.
+    EscapesForbid(Affected),
     /// No machine can enrol in a fleet or renew.
     FleetClosed {
         fleet: String,

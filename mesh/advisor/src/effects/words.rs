@@ -79,6 +79,10 @@ impl fmt::Display for Warning {
             Self::ForbidRemoved { scope, forbid } => {
                 write!(f, "this removes a forbid from the policy of {scope}: {forbid}")
             }
+            Self::PolicyReadsNames { scope } => {
+                write!(f, "the policy of {scope} reads names, so a new name can change who gets keys, now or later")
+            }
+            Self::EscapesForbid(affected) => write!(f, "with the new name, a forbid no longer refuses {affected}"),
             Self::FleetClosed { fleet, obstacle } => {
                 write!(f, "no machine could enrol in fleet {fleet} or renew, because {obstacle}")
             }

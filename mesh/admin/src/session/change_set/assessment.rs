@@ -3,13 +3,12 @@
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use keymesh_advisor::assessment::Case;
+use keymesh_advisor::assessment::{Case, is_assessed};
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::survival::Basis;
 use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::RootId;
-use keymesh_wire::kinds::EndorsementRule;
 
 use super::{BaseState, ChangeSet};
 use crate::session::author::with_former;
@@ -42,7 +41,7 @@ impl<G: BaseState> ChangeSet<G> {
 
     /// Assesses a decision before it is signed. Revocations and the denials that return after a restore do not wait for this.
     pub(super) fn assess(&self, env: &Env, decision: &Body) -> Vec<Warning> {
-        if decision.endorsement_rule() == EndorsementRule::Single || !self.is_journaled {
+        if !is_assessed(decision) || !self.is_journaled {
             return Vec::new();
         }
         let case = match self.held.whole_document() {
@@ -96,10 +95,12 @@ fn kind_of(warning: &Warning) -> WarningKind {
     match warning {
         Warning::Bypass { .. }
         | Warning::Completes { .. }
+        | Warning::EscapesForbid(_)
         | Warning::ForbidRemoved { .. }
         | Warning::ForeignCertificate { .. }
         | Warning::LoanStays { .. }
         | Warning::OthersMayGet { .. }
+        | Warning::PolicyReadsNames { .. }
         | Warning::PreviousOwnerKeepsKey { .. }
         | Warning::SignatureRevives { .. }
         | Warning::TokenRule { .. } => WarningKind::WiderAccess,
