@@ -25,6 +25,7 @@ pub mod nodes;
 mod owners;
 pub mod people;
 pub mod production;
+mod proposals;
 pub mod refusals;
 mod reinstallation;
 mod reports;
@@ -75,6 +76,7 @@ static TOPICS: &[&[Step]] = &[
     refusals::STEPS,
     losses::STEPS,
     ciphertexts::STEPS,
+    proposals::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

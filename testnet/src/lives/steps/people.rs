@@ -93,15 +93,15 @@ fn repeat_revoked_grant(life: &mut Life) -> Result<(), Fault> {
 }
 
 /// Lets Ann run a command, and returns its proposal.
-fn propose(life: &mut Life, line: &str) -> Result<String, Fault> {
+pub(super) fn propose(life: &mut Life, line: &str) -> Result<String, Fault> {
     Ok(life.must("ann", line)?.text("/statements/0/statement")?)
 }
 
 /// Requires that a proposal of Ann cannot be approved, and withdraws it.
-fn expect_outdated(life: &mut Life, id: &str) -> Result<(), Fault> {
+pub(super) fn expect_outdated(life: &mut Life, id: &str) -> Result<(), Fault> {
     let approval = life.keymesh("bob").run(["approve", id])?;
     Check::Refusal
-        .require(!approval.succeeded(), format!("a proposal survived a revocation: {}", output(&approval)))?;
+        .require(!approval.succeeded(), format!("a proposal survived a later decision: {}", output(&approval)))?;
     life.must("ann", &format!("pending withdraw {id}"))?;
     expect_state(life, id, "void")
 }
