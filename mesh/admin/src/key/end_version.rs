@@ -23,7 +23,7 @@ pub fn end_version(env: &Env, text: &str, version: VersionId) -> Result<Plan, Ad
     let (path, key) = (key_path(tenant, &id), tenant.keys.get(&id));
     let found = key.and_then(|key| Some((key, key.versions.iter().find(|one| one.wrapped.version == version)?)));
     let Some((key, found)) = found else {
-        let error = AdminError::not_found("version", &version.to_string(), format!("key {path}"));
+        let error = AdminError::not_found("version", version.to_string(), format!("key {path}"));
         return Err(error.hint(format!("`keymesh key show {path}` lists them")));
     };
     if key.newest() == Some(found) {

@@ -125,7 +125,10 @@ mod tests {
             Vec::from_iter(restricted(tenant.state(), "db").expect("one key").into_iter().map(|found| found.id))
         };
         assert!(found(&tenant).is_empty());
-        tenant.sign("ann", &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Compromised }));
+        tenant.sign(
+            "ann",
+            &Body::SetKeyState(KeyStateChange { key, keyring, state: KeyState::Compromised, is_unused: false }),
+        );
         assert_eq!(found(&tenant), [key.to_string()]);
         tenant.sign("ann", &keymesh_documents::revoke("join:db"));
         assert_eq!(found(&tenant), ["join:db"]);

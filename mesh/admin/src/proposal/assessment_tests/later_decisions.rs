@@ -67,7 +67,7 @@ impl Scene {
 
     fn destruction(&self) -> Body {
         let keyring = self.document.tenant().expect("a tenant").keys[&self.key].keyring;
-        Body::SetKeyState(KeyStateChange { key: self.key, keyring, state: KeyState::Destroyed })
+        Body::SetKeyState(KeyStateChange { key: self.key, keyring, state: KeyState::Destroyed, is_unused: false })
     }
 
     /// Lets the custodians confirm that the second machine has proved the owner's disk.
