@@ -46,7 +46,11 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
     let mut got = get(&mut settings, token.key, &newest)?;
     let mut complete = key_slots::is_complete(file, &header, got.version()) && slots.is_sound(got.key())?;
     let needs_own = keyring.is_some() && (complete || !slots.opens_with(got.key())?);
+    let mut old = None;
     if let Some(keyring) = keyring.filter(|_| needs_own) {
+        // A new version can end the present one, without which the volume cannot change to it.
+        let present = old.insert(present_key(&mut settings, &cryptsetup, file, &token, receipt.clone())?);
+        Forms::of(present.key()).opening(&cryptsetup, file)?;
         let key = OwnedKey::Existing { id: token.key, present: got.key() };
         match keyring.add_version(&mut settings, key, receipt.clone()) {
             Ok(own) => (got, complete) = (own.got, false),
@@ -67,10 +71,9 @@ pub(super) fn rotate(common: &Common, file: &Path, new_root: Option<RootPin>) ->
         return Ok(Report::new(text, json, settings.warnings));
     }
     // After an interrupted change, the new key may already open a slot. Otherwise the old key is needed to add one.
-    let old = match slots.opens_with(got.key())? {
-        true => None,
-        false => Some(present_key(&mut settings, &cryptsetup, file, &token, receipt)?),
-    };
+    if old.is_none() && !slots.opens_with(got.key())? {
+        old = Some(present_key(&mut settings, &cryptsetup, file, &token, receipt)?);
+    }
     let forms = Forms::of(old.as_ref().map_or(got.key(), |old| old.key()));
     let (_, by) = forms.opening(&cryptsetup, file)?;
     let mut nodes = fields(&settings, token.key, &got)?;

@@ -212,9 +212,23 @@ fn a_machine_with_a_ticket_creates_its_own_key() {
     let machine = scene.start(1);
     let joined = ok(&machine, &scene.join("data.img").replace("web.join", "rack.join"));
     assert_eq!(joined["volume"]["key_path"], "default/web/rack-7.data");
+    fs::copy(machine.dir.join("data.img"), machine.dir.join("lost.img")).expect("a copy");
     assert_eq!(ok(&machine, ROTATE)["changed"], true);
     fails(&machine, &format!("{} --wait 5s", scene.account.join("web")), "error");
     fails(&machine, "renew", "no fleet");
+
+    // A volume whose version the machine does not get could not change to a new one.
+    let cryptsetup = scene.program(&machine, "cryptsetup");
+    let run = |line: &str| cryptsetup.run(line.split(' ')).expect(line).stdout;
+    let mut header: Value = serde_json::from_slice(&run("luksDump --dump-json-metadata lost.img")).expect("a header");
+    for (number, token) in header["tokens"].as_object_mut().expect("tokens") {
+        let Some(version) = token.get_mut("key_version") else { continue };
+        *version = keymesh_wire::ids::VersionId::from_bytes([7; 16]).to_string().into();
+        fs::write(machine.dir.join("token.json"), token.to_string()).expect("written");
+        run(&format!("token import --token-replace --token-id {number} --json-file token.json lost.img"));
+    }
+    fails(&machine, "volume rotate --file lost.img", "needs version");
+    assert_eq!(scene.versions(&joined["key"]), 2);
 }
 
 #[test]
