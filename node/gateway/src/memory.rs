@@ -81,6 +81,8 @@ struct State {
     leaves_creation_open: bool,
     /// The last object whose creation had an unknown outcome.
     open_creation: Option<KeyId>,
+    /// The version that encrypts instead of the newest one.
+    held_version: Option<VersionId>,
 }
 
 #[derive(Debug)]
@@ -106,6 +108,7 @@ impl MemoryService {
             requests: Vec::new(),
             leaves_creation_open: false,
             open_creation: None,
+            held_version: None,
         };
         Arc::new(Self {
             state: Mutex::new(state),
@@ -155,6 +158,12 @@ impl MemoryService {
     /// Makes the next creation succeed, but end with [`ServiceError::OutcomeUnknown`].
     pub(crate) fn leave_next_creation_open(&self) {
         self.lock().leaves_creation_open = true;
+    }
+
+    /// Keeps encrypting under the version that is now the newest of this object, as while later ones wait for a backup.
+    pub(crate) fn hold_version(&self, name: &str) {
+        let newest = self.object(name).and_then(|object| object.versions.last().copied());
+        self.lock().held_version = newest.map(|newest| newest.version);
     }
 
     /// Loses the attributes of the objects with this name.
@@ -334,7 +343,7 @@ impl MemoryService {
 
     fn encrypt_now(&self, caller: &Caller, key: KeyId, items: &[Item]) -> Answer<Vec<Encrypted>> {
         let state = self.begin_with("encrypt", caller, key, ClientOperation::Encrypt)?;
-        let (version, value) = state.object(caller, key)?.ensure_active()?.cipher_version(None)?;
+        let (version, value) = state.object(caller, key)?.ensure_active()?.cipher_version(state.held_version)?;
         let encrypt = |item: &Item| -> Answer<Encrypted> {
             let capsule = |secret: &[u8; 32]| {
                 let mut capsule = seal_at_rest(&self.root, key.as_bytes(), secret, &mut randomness());

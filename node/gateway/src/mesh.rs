@@ -14,11 +14,12 @@
 //! | Which key encrypts attributes? | `records.rs`, `index_keys.rs` |
 //! | How do custodians use a key for this gateway? | `requests.rs`, `openings.rs`, `tang.rs` |
 //! | Which requests share a round to the custodians? | `rounds.rs`, `shared_unsealing.rs` |
-//! | How is data encrypted? | `encryption.rs`, `values.rs`, `current.rs`; for external key stores, `derived_keys.rs` |
+//! | How is data encrypted? | `encryption.rs`, `values.rs`, `current.rs`, `checks.rs`; for external key stores, `derived_keys.rs` |
 
 mod admins;
 mod backups;
 mod changes;
+mod checks;
 mod clients;
 mod connections;
 mod creations;
@@ -63,6 +64,7 @@ use tokio::sync::Semaphore;
 
 use self::admins::AdminsPin;
 pub(crate) use self::admins::admins_file;
+use self::checks::Stamp;
 use self::clients::GatewayClients;
 use self::connections::Connections;
 pub(crate) use self::connections::THREADS;
@@ -171,6 +173,7 @@ impl MeshService {
             self.objects.values.retain(is_registered);
             self.objects.requests.hourly_use.retain(is_registered);
             self.derived.retain(is_registered);
+            self.encryption.checks.retain(is_registered, Stamp::now());
             self.objects.retain(&clients.iter().map(|client| client.keyring).collect());
             tokio::time::sleep(clients::REFRESH_INTERVAL).await;
         }

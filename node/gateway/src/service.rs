@@ -413,11 +413,12 @@ pub trait KeyService: Send + Sync + 'static {
     /// admins can endorse.
     fn set_state<'a>(&'a self, caller: &'a Caller, key: KeyId, state: KeyState) -> Reply<'a, ()>;
 
-    /// Returns the version of a key that encrypts new data. It never reverts to an earlier one, even after a restart
-    /// without a connection.
+    /// Returns the version of a key that encrypts new data. It does not revert to an earlier one that nodes show, and
+    /// fails in an outage once the version could have ended.
     fn current_version<'a>(&'a self, caller: &'a Caller, key: KeyId) -> Reply<'a, VersionId>;
 
-    /// Encrypts data under an object's key, which has 32 bytes. It needs no custodian.
+    /// Encrypts data under an object's key, which has 32 bytes. It uses [`KeyService::current_version`], which need not be
+    /// the newest.
     fn encrypt<'a>(&'a self, caller: &'a Caller, key: KeyId, items: Vec<Item>) -> Reply<'a, Vec<Encrypted>>;
 
     /// Decrypts data with the help of the custodians. At most 64 items are decrypted at once; more take longer. An item

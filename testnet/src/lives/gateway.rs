@@ -20,6 +20,8 @@ pub(crate) const CLIENTS: [[&str; 3]; 2] = [["pay/app", "shop", "vault"], ["pay/
 pub struct Gateway {
     /// Its machine, which is also the start of the names of its clients' files.
     pub machine: String,
+    /// Its state directory, in that of the machine.
+    state: String,
     vault: SocketAddr,
     pub tang: SocketAddr,
     process: Process,
@@ -34,21 +36,27 @@ impl Gateway {
 impl Life {
     /// Starts the gateway on a machine, with the nodes in `agent.toml`.
     pub(crate) fn start_gateway(&mut self, machine: &str) -> Result<(), Fault> {
-        self.say(format!("{machine}$ keymesh-gateway"));
         self.gateway = None;
+        self.gateway = Some(self.spawn_gateway(machine, "")?);
+        Ok(())
+    }
+
+    /// Starts a gateway whose files have this prefix, so that a machine can run several.
+    pub(crate) fn spawn_gateway(&mut self, machine: &str, prefix: &str) -> Result<Gateway, Fault> {
+        self.say(format!("{machine}$ keymesh-gateway --config {prefix}gateway.toml"));
         let [vault, tang] = local_addresses()?;
         let agent = self.read("agent.toml")?;
         let is_shared =
             |line: &&str| ["version ", "mesh ", "tenant ", "nodes "].iter().any(|key| line.starts_with(key));
         let shared = agent.lines().filter(is_shared).collect::<Vec<_>>().join("\n");
-        let (config, metadata) = (format!("instances/{machine}/gateway.toml"), self.metadata);
-        let own = format!("identity = \"agent.key\"\nstate = \"state\"\nmetadata = \"{metadata}\"");
+        let (config, metadata) = (format!("instances/{machine}/{prefix}gateway.toml"), self.metadata);
+        let state = format!("{prefix}state");
+        let own = format!("identity = \"agent.key\"\nstate = \"{state}\"\nmetadata = \"{metadata}\"");
         self.write(&config, &format!("{shared}\n{own}\n[vault]\nlisten = \"{vault}\"\n[tang]\nlisten = \"{tang}\"\n"))?;
         let mut command = Command::new(&self.net.binaries.gateway);
         command.arg("--config").arg(self.net.dir.join(config)).envs(self.net.variables().iter().cloned());
-        let process = Process::spawn(machine, command, &self.net.dir.join(format!("logs/{machine}.log")))?;
-        self.gateway = Some(Gateway { machine: machine.to_owned(), vault, tang, process });
-        Ok(())
+        let process = Process::spawn(machine, command, &self.net.dir.join(format!("logs/{prefix}{machine}.log")))?;
+        Ok(Gateway { machine: machine.to_owned(), state, vault, tang, process })
     }
 
     /// Restarts the gateway if there is one, and ends it if the model has no clients.
@@ -66,9 +74,13 @@ impl Life {
     }
 
     pub fn vault(&self) -> Result<VaultClient, Fault> {
-        let (Gateway { machine, vault, .. }, [_, name, _]) = (self.running_gateway(), CLIENTS[0]);
+        self.vault_at(self.running_gateway())
+    }
+
+    pub(crate) fn vault_at(&self, gateway: &Gateway) -> Result<VaultClient, Fault> {
+        let (Gateway { machine, state, vault, .. }, [_, name, _]) = (gateway, CLIENTS[0]);
         let secret = variable(&self.read(&format!("{machine}-{name}.out"))?, "VAULT_SECRET_ID")?;
-        let authority = self.net.dir.join(format!("instances/{machine}/state/ca.pem"));
+        let authority = self.net.dir.join(format!("instances/{machine}/{state}/ca.pem"));
         let mut client = VaultClient::new(name, &secret, *vault, &authority)?;
         client.set_clock_ahead(time::days(self.model.day));
         Ok(client)

@@ -89,6 +89,13 @@ impl VaultClient {
         self.transit(&format!("keys/{TRANSIT_KEY}/rotate"), &json!({})).map(drop)
     }
 
+    /// Gives the key of the transit engine a new version, and forbids new data under earlier ones. Returns its number.
+    pub(crate) fn rotate_and_require(&self) -> Result<Value, RequestError> {
+        let latest = self.transit(&format!("keys/{TRANSIT_KEY}/rotate"), &json!({}))?["latest_version"].take();
+        self.transit(&format!("keys/{TRANSIT_KEY}/config"), &json!({ "min_encryption_version": latest }))
+            .map(|_| latest)
+    }
+
     /// Logs in, sends a request to the transit engine, and returns the data of the answer.
     fn transit(&self, path: &str, body: &Value) -> Result<Value, RequestError> {
         let answer = self.send(("POST", &format!("/v1/transit/{path}")), Some(&self.log_in()?), Some(body))?;

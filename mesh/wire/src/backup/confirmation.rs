@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{KeyId, KeyringId, VersionId};
+use crate::time::WallTime;
 
 pub const PATH: &str = "/v1/confirm-backup";
 
@@ -24,4 +25,7 @@ pub enum ConfirmBackup {
 pub struct BackupConfirmed {
     /// False if the tenant's keys wait for no backup.
     pub is_required: bool,
+    /// The end of the waiver, if that is the only reason why they do not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waived_until: Option<WallTime>,
 }

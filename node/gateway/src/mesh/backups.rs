@@ -13,6 +13,7 @@ use keymesh_wire::backup::confirmation::{BackupConfirmed, ConfirmBackup, PATH};
 use keymesh_wire::error::Code;
 use keymesh_wire::ids::{KeyId, KeyringId, NodeId, VersionId};
 use keymesh_wire::reason::Reason;
+use keymesh_wire::time::WallTime;
 use tokio::sync::Semaphore;
 
 use super::connections::Connections;
@@ -47,18 +48,18 @@ pub(crate) struct Backups {
 #[derive(Debug)]
 pub(crate) enum Backing {
     Confirmed,
-    /// The tenant is disposable, or has a waiver. That can end before the version is in a backup.
-    NotRequired,
+    /// The tenant is disposable, or has a waiver until this time. That can end before the version is in a backup.
+    NotRequired(Option<WallTime>),
     /// Too many custodians lack it in their backups. The error has their reasons.
     Lacking(ServiceError),
 }
 
 impl Backing {
-    /// Returns true if the version is confirmed, and an error if it may not be used.
-    pub fn permit(self) -> Result<bool, ServiceError> {
+    /// Returns whether the version is confirmed, and an error if it may not be used.
+    pub fn permit(self) -> Result<BackupConfirmed, ServiceError> {
         match self {
-            Self::Confirmed => Ok(true),
-            Self::NotRequired => Ok(false),
+            Self::Confirmed => Ok(BackupConfirmed { is_required: true, waived_until: None }),
+            Self::NotRequired(waived_until) => Ok(BackupConfirmed { is_required: false, waived_until }),
             Self::Lacking(error) => Err(error),
         }
     }
@@ -85,7 +86,7 @@ impl Backups {
         }
         let asked = Instant::now();
         let backing = self.ask(&keyring.root.quorums, ConfirmBackup::Readiness { keyring: keyring.id }).await?;
-        let answer = BackupConfirmed { is_required: backing.permit()? };
+        let answer = backing.permit()?;
         lock(&self.ready).insert(keyring.id, (asked, answer));
         Ok(answer)
     }
@@ -167,13 +168,16 @@ impl Backups {
         let enough = |nodes: &BTreeSet<NodeId>| quorums.can_open(nodes) && (!is_write || quorums.can_survey(nodes));
         let ask = move |session: &mut Session| match session.post_json(PATH, &question) {
             // Nodes of 0.5.0 let no gateway wait.
-            Err(error) if is_unknown_path(&error) => Ok(BackupConfirmed { is_required: false }),
+            Err(error) if is_unknown_path(&error) => Ok(BackupConfirmed { is_required: false, waived_until: None }),
             answer => answer,
         };
         let answers = self.connections.gather(quorums.members(), TIMEOUT, enough, ask).await;
         if enough(&answers.nodes()) {
             let is_required = answers.shown.values().any(|answer| answer.is_required);
-            return Ok(if is_required { Backing::Confirmed } else { Backing::NotRequired });
+            // One custodian alone must not be able to end a waiver.
+            let ends: Option<Vec<WallTime>> = answers.shown.values().map(|answer| answer.waived_until).collect();
+            let waived_until = ends.into_iter().flatten().max();
+            return Ok(if is_required { Backing::Confirmed } else { Backing::NotRequired(waived_until) });
         }
         let waits = |node: &NodeId| matches!(answers.failed.get(node), Some(RequestError::Node(error)) if error.cause() == Some(Reason::AwaitsBackup));
         let (error, mut others) = (answers.error(&quorums.members(), enough), quorums.members());

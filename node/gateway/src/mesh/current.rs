@@ -1,7 +1,7 @@
 //! The version of each key that encrypts new data, on disk.
 //!
-//! Guarantee: it only advances. A gateway that starts without a connection, or reads from nodes that are behind, continues
-//! with the version that it used last. Kubernetes would otherwise encrypt everything again.
+//! Guarantee: it only advances. A gateway that reads from nodes that are behind does not return to an earlier version, even
+//! after a restart. Kubernetes would otherwise encrypt everything again. [`super::checks`] decides whether the version may be used.
 //!
 //! There are three exceptions. One is a version whose author lost the right to create it: a thief could have dated it far ahead,
 //! and no later version would then replace it. Another is a version that no custodian has any more, as after a restore. The third is

@@ -1,6 +1,7 @@
 //! Tests that dishonest nodes give a gateway neither a false root nor a false capsule, and do not keep it busy.
 
 mod slow;
+mod versions;
 mod writes;
 
 use std::collections::BTreeSet;

@@ -1,12 +1,11 @@
 //! Encrypts and decrypts data under the keys of clients.
 //!
-//! Encrypting needs no custodian once this gateway has the version's value. A new version of a key is used only after it
-//! has been in a backup, and the custodians have decrypted something with it. The gateway returns to an earlier one only if the mesh has
-//! lost it, or if a waiver has ended before it reached the backup.
+//! Encrypting needs no custodian once this gateway has the version's value, as long as its last check counts ([`super::checks`]).
+//! A new version of a key is used only after it has been in a backup, and the custodians have decrypted something with it. The
+//! gateway returns to an earlier one only if the mesh has lost it, or if a waiver has ended before it reached the backup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use keymesh_client::system::{random_bytes, randomness};
 use keymesh_wire::backup::confirmation::BackupConfirmed;
@@ -15,24 +14,19 @@ use keymesh_wire::gateway::MAX_ITEMS;
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::label::CapsulePurpose;
 use keymesh_wire::secret::{Secret32, SecretBytes};
-use tokio::sync::watch;
 
 use super::backups::Backing;
+use super::checks::{Checks, LIFETIME, Stamp, Usable};
 use super::current::CurrentVersions;
 use super::custodians::Keyring;
 use super::objects::Objects;
 use super::requests::WantedVersion;
 use super::shared_unsealing::SharedUnsealing;
+use super::stored::Stored;
 use super::survey::SurveyedVersion;
 use crate::cipher::sealed::{self, SealedData};
 use crate::service::{Caller, Encrypted, Item, ServiceError};
 
-/// Time after which a gateway looks for a newer version of a key.
-const CHECK_INTERVAL: Duration = Duration::from_secs(15);
-/// Time without a look after which the present version may have ended. Requests then wait for the next look.
-const STALE: Duration = Duration::from_secs(60);
-/// Maximum time of that wait, because encryption has to continue in an outage.
-const STALE_WAIT: Duration = Duration::from_secs(1);
 /// The number of a key's newest versions among which a gateway looks for one that is in a backup.
 const MAX_TRIED_VERSIONS: usize = 4;
 
@@ -42,44 +36,47 @@ pub(crate) struct Encryption {
     pub objects: Arc<Objects>,
     current: Arc<CurrentVersions>,
     unsealing: SharedUnsealing,
-    checked: Mutex<BTreeMap<KeyId, Check>>,
-}
-
-/// The last look for a newer version of a key.
-#[derive(Debug, Clone)]
-struct Check {
-    started: Instant,
-    /// If requests wait for it, a channel that closes at its end.
-    awaited: Option<watch::Receiver<()>>,
+    pub(super) checks: Checks,
 }
 
 impl Encryption {
     pub fn new(objects: Arc<Objects>, current: Arc<CurrentVersions>) -> Self {
         let unsealing = SharedUnsealing::new(objects.requests.clone());
-        Self { objects, current, unsealing, checked: Mutex::default() }
+        Self { objects, current, unsealing, checks: Checks::default() }
     }
 
-    /// Returns the version that encrypts new data. If one is known, it waits for the mesh only briefly, and only after a pause.
+    /// Returns the version that encrypts new data. While the last check counts, it waits for the mesh only briefly.
     ///
     /// # Errors
-    /// [`ServiceError::NotActive`]; for a key that this gateway has never used, also those of [`Objects::get`].
+    /// [`ServiceError::NotActive`], and those of [`Objects::get`].
     pub async fn current(self: &Arc<Self>, caller: &Caller, key: KeyId) -> Result<VersionId, ServiceError> {
-        if let Some(stored) = self.objects.last_known(&caller.client.keyring, &key)
-            && stored.object.state != KeyState::Active
-        {
+        let known = self.objects.last_known(&caller.client.keyring, &key);
+        if known.is_some_and(|known| known.object.state != KeyState::Active) {
             // It may be active again.
-            self.advance(caller, key).await?;
+            self.check(caller, key).await?;
         }
-        if self.current.get(&key).is_some()
-            && let Check { started, awaited: Some(mut end) } = self.check(caller, key)
-        {
-            let _ = tokio::time::timeout_at((started + STALE_WAIT).into(), end.changed()).await;
+        let (mut attempt, new) = self.checks.attempt(caller, key, Stamp::now());
+        if let Some(outcome) = new {
+            // The check continues if the request gives up.
+            let (encryption, caller) = (self.clone(), caller.clone());
+            tokio::spawn(async move {
+                let checked = encryption.check(&caller, key).await;
+                if let Err(error) = &checked {
+                    tracing::debug!(%key, %error, "cannot check the version that encrypts new data");
+                }
+                outcome.send_replace(Some(checked));
+            });
         }
-        if let Some(version) = self.current.get(&key) {
+        attempt.wait_if_stale().await;
+        if let Some(version) = self.checks.usable(caller, key, Stamp::now()) {
             return Ok(version);
         }
-        self.advance(caller, key).await?;
-        self.current.get(&key).ok_or(ServiceError::NotFound)
+        let checked = attempt.end().await;
+        self.checks.usable(caller, key, Stamp::now()).ok_or_else(|| match checked {
+            Err(ServiceError::Unavailable(reason)) => unconfirmed(&reason),
+            Err(error) => error,
+            Ok(()) => unconfirmed("the key or its waiver is just changing"),
+        })
     }
 
     /// Returns the version that encrypts new data, with its root.
@@ -92,34 +89,15 @@ impl Encryption {
         match self.objects.version(caller, &keyring, key, Some(version)).await {
             // The key may exist without this version.
             Err(ServiceError::NotFound) => {
-                self.advance(caller, key).await?;
+                self.check(caller, key).await?;
                 self.objects.version(caller, &keyring, key, Some(self.current(caller, key).await?)).await
             }
             wanted => wanted,
         }
     }
 
-    /// Returns the last look at a key, after starting one if that is due.
-    fn check(self: &Arc<Self>, caller: &Caller, key: KeyId) -> Check {
-        let mut checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        let age = match checked.get(&key) {
-            Some(last) if last.started.elapsed() < CHECK_INTERVAL => return last.clone(),
-            last => last.map_or(STALE, |last| last.started.elapsed()),
-        };
-        let ((running, end), encryption, caller) = (watch::channel(()), self.clone(), caller.clone());
-        tokio::spawn(async move {
-            if let Err(error) = encryption.advance(&caller, key).await {
-                tracing::debug!(%key, %error, "cannot look for a newer version");
-            }
-            drop(running);
-        });
-        let check = Check { started: Instant::now(), awaited: (age >= STALE).then_some(end) };
-        checked.insert(key, check.clone());
-        check
-    }
-
-    /// Notes that this gateway has added a version, with this value. If the key encrypts data, this version does so from now
-    /// on.
+    /// Notes that this gateway has added the newest version, with this value. If the key encrypts data, this version does so
+    /// from now on.
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`].
@@ -127,38 +105,87 @@ impl Encryption {
         &self,
         caller: &Caller,
         keyring: &Keyring,
-        key: KeyId,
-        version: SurveyedVersion,
+        stored: &Stored,
         value: &SecretBytes,
         before: BackupConfirmed,
     ) -> Result<(), ServiceError> {
+        let (key, version) = (stored.object.key, stored.newest());
         if self.current.get(&key).is_none() || value.len() != Secret32::LEN {
             return Ok(());
         }
         let wanted = self.objects.wanted(keyring, key, &version).await?;
         self.objects.values.keep(caller, &wanted, value)?;
-        self.switch(key, version, before.is_required).await
+        let usable = self.switch(key, version, before).await?;
+        self.checks.note(caller, key, Stamp::now(), Some(stored), Some(usable));
+        Ok(())
     }
 
-    /// Reads a key, and changes to its newest version if that works. Does not use a version that a gateway is just adding,
-    /// because nobody could decrypt the data if the gateway withdraws it.
-    async fn advance(&self, caller: &Caller, key: KeyId) -> Result<(), ServiceError> {
+    /// Reads a key, notes whether its present version may still encrypt, and changes to a newer one if that works.
+    async fn check(&self, caller: &Caller, key: KeyId) -> Result<(), ServiceError> {
+        let asked = Stamp::now();
         let keyring = self.objects.custodians.keyring(&caller.client.keyring).await?;
-        let stored = self.objects.get(caller, &keyring, key).await?;
+        let stored = match self.objects.get(caller, &keyring, key).await {
+            Err(ServiceError::NotFound) => {
+                self.checks.note(caller, key, asked, None, None);
+                return Err(ServiceError::NotFound);
+            }
+            stored => stored?,
+        };
+        let note = |usable: Option<Usable>| {
+            let usable = usable.map(|usable| usable.among(&stored, keyring.first_root, keyring.root.id));
+            self.checks.note(caller, key, asked, Some(&stored), usable);
+        };
         if stored.object.state != KeyState::Active {
+            note(None);
             return Err(ServiceError::NotActive(stored.object.state));
         }
-        let newest = stored.newest_settled();
         self.current.leave(&key, &stored.late);
-        if self.current.is_provisional(&key)
-            && let Some(present) = self.current.get(&key).and_then(|present| stored.version(Some(present)))
-        {
-            self.review(&keyring, key, present).await?;
+        let present = self.review(&keyring, &stored).await?;
+        // Without a present version, requests wait for the rest.
+        note(present);
+        if let Some(newer) = self.advance(caller, &keyring, &stored).await? {
+            note(Some(newer));
         }
+        Ok(())
+    }
+
+    /// Returns the present version if the custodians show it. Confirms a provisional one, or forgets it if it lacks a backup that
+    /// is now required.
+    async fn review(&self, keyring: &Keyring, stored: &Stored) -> Result<Option<Usable>, ServiceError> {
+        let key = stored.object.key;
+        let Some(present) = self.current.get(&key).and_then(|present| stored.version(Some(present))) else {
+            return Ok(None);
+        };
+        if !self.current.is_provisional(&key) {
+            return Ok(Some(Usable { version: present.version, is_provisional: false, until: None }));
+        }
+        match self.objects.backups.backing(&self.objects.wanted(keyring, key, &present).await?).await?.permit() {
+            Ok(backup) if backup.is_required => self.switch(key, present, backup).await.map(Some),
+            Ok(backup) => Ok(Some(usable(&present, backup))),
+            Err(_) => {
+                self.current.leave(&key, &BTreeSet::from([present.version]));
+                Ok(None)
+            }
+        }
+    }
+
+    /// Changes to the newest version that works; `None` if that is the present one. Does not use a version that a gateway is just
+    /// adding, because nobody could decrypt the data if the gateway withdraws it.
+    async fn advance(
+        &self,
+        caller: &Caller,
+        keyring: &Keyring,
+        stored: &Stored,
+    ) -> Result<Option<Usable>, ServiceError> {
+        let (key, newest) = (stored.object.key, stored.newest_settled());
         if !self.current.is_newer(&key, &newest) {
             match self.current.get(&key).filter(|present| stored.version(Some(*present)).is_none()) {
-                Some(missing) => self.leave_if_lost(&keyring, key, missing).await?,
-                None => return Ok(()),
+                Some(missing) => self.leave_if_lost(keyring, key, missing).await?,
+                // Another client's check may just have changed to it.
+                None if self.checks.usable(caller, key, Stamp::now()) != self.current.get(&key) => {
+                    return self.review(keyring, stored).await;
+                }
+                None => return Ok(None),
             }
         }
         // A gateway without a present version may start while the newest ones wait for a backup.
@@ -167,26 +194,16 @@ impl Encryption {
         let earlier = stored.versions.iter().rev().skip_while(|one| **one != newest).skip(1).filter(is_earlier);
         let mut failure = ServiceError::NotFound;
         for version in [&newest].into_iter().chain(earlier).take(MAX_TRIED_VERSIONS) {
-            let wanted = self.objects.wanted(&keyring, key, version).await?;
+            let wanted = self.objects.wanted(keyring, key, version).await?;
             match self.objects.backups.backing(&wanted).await.and_then(Backing::permit) {
-                Ok(is_confirmed) => {
+                Ok(backup) => {
                     self.try_out(caller, &wanted).await?;
-                    return self.switch(key, *version, is_confirmed).await;
+                    return self.switch(key, *version, backup).await.map(Some);
                 }
                 Err(error) => failure = error,
             }
         }
         Err(failure)
-    }
-
-    /// Confirms a provisional version, or forgets it if it lacks a backup that is now required.
-    async fn review(&self, keyring: &Keyring, key: KeyId, present: SurveyedVersion) -> Result<(), ServiceError> {
-        match self.objects.backups.backing(&self.objects.wanted(keyring, key, &present).await?).await? {
-            Backing::Confirmed => self.switch(key, present, true).await?,
-            Backing::NotRequired => {}
-            Backing::Lacking(_) => self.current.leave(&key, &BTreeSet::from([present.version])),
-        }
-        Ok(())
     }
 
     /// Forgets the present version of a key, which a survey did not show, if no custodian has it.
@@ -220,16 +237,21 @@ impl Encryption {
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`] if it cannot be stored.
-    async fn switch(&self, key: KeyId, version: SurveyedVersion, is_confirmed: bool) -> Result<(), ServiceError> {
+    async fn switch(
+        &self,
+        key: KeyId,
+        version: SurveyedVersion,
+        backup: BackupConfirmed,
+    ) -> Result<Usable, ServiceError> {
         let current = self.current.clone();
-        let stored = tokio::task::spawn_blocking(move || current.advance_as(key, &version, !is_confirmed)).await;
+        let stored = tokio::task::spawn_blocking(move || current.advance_as(key, &version, !backup.is_required)).await;
         let failed = |error: String| {
             tracing::error!(%key, "cannot store the new version of a key in the state directory: {error}");
             ServiceError::Unavailable("the gateway cannot write to its state directory".to_owned())
         };
         stored.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
         tracing::info!(%key, version = %version.version, "new data is encrypted under this version");
-        Ok(())
+        Ok(usable(&version, backup))
     }
 
     /// Encrypts and decrypts something with a version.
@@ -341,4 +363,15 @@ impl Encryption {
         };
         Ok(places.iter().zip(secrets).map(open).collect())
     }
+}
+
+fn usable(version: &SurveyedVersion, backup: BackupConfirmed) -> Usable {
+    Usable { version: version.version, is_provisional: !backup.is_required, until: backup.waived_until }
+}
+
+fn unconfirmed(reason: &str) -> ServiceError {
+    ServiceError::Unavailable(format!(
+        "{reason}; the gateway encrypts only under a version that custodians have confirmed since its start, and in the last {} hours",
+        LIFETIME.as_secs() / 3600
+    ))
 }

@@ -11,6 +11,7 @@ use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId, VersionId};
 use keymesh_wire::secret::SecretBytes;
 
 use super::MeshService;
+use super::checks::Stamp;
 use super::custodians::Keyring;
 use super::objects::TIMEOUT;
 use super::rounds::Rounds;
@@ -58,10 +59,13 @@ impl MeshService {
     pub(super) async fn find_for(&self, caller: &Caller, name: &str) -> Result<Option<Object>, ServiceError> {
         let keyring = self.permitted_keyring(caller, &[]).await?;
         let keys = self.clients.keys_of(&caller.client);
-        let found = self.search(caller, keyring, name).await?;
+        let (asked, found) = (Stamp::now(), self.search(caller, keyring, name).await?);
         let visible = found.iter().find(|stored| is_visible(caller, &keys, stored));
         match visible {
-            Some(stored) => Ok(Some((*stored.object).clone())),
+            Some(stored) => {
+                self.encryption.checks.found(caller, stored, asked);
+                Ok(Some((*stored.object).clone()))
+            }
             // The object exists, so the client must not create another one.
             None if !found.is_empty() && !keys.is_empty() => Err(ServiceError::Refused),
             None => Ok(None),
@@ -134,7 +138,7 @@ impl MeshService {
         let stored = self.in_turn(self.objects.add_version(caller, &keyring, key, last, &value, attributes)).await?;
         self.objects.backups.after_write(&keyring, before, (key, stored.newest().version)).await?;
         // The version is stored in any case, and the gateway finds it when it next looks for a newer one.
-        if let Err(error) = self.encryption.added(caller, &keyring, key, stored.newest(), value.bytes(), before).await {
+        if let Err(error) = self.encryption.added(caller, &keyring, &stored, value.bytes(), before).await {
             tracing::warn!(%key, %error, "the new version of a key does not encrypt data yet");
         }
         Ok((*stored.object).clone())
@@ -275,8 +279,9 @@ impl MeshService {
     ) -> Result<[u8; 33], ServiceError> {
         let keyring = self.permitted_keyring(caller, &[ClientOperation::Exchange]).await?;
         self.ensure_key_permitted(caller, &key)?;
+        // Only a machine that binds a disk asks for this, and the version that was read last may be outdated.
+        self.objects.get(caller, &keyring, key).await?;
         let wanted = self.objects.version(caller, &keyring, key, None).await?;
-        // Only a machine that binds a disk asks for this.
         self.objects.backups.backing(&wanted).await?.permit()?;
         self.objects.requests.tang_key(caller, &wanted, tang_machine(machine, token), TIMEOUT).await
     }

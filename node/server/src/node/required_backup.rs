@@ -113,7 +113,8 @@ impl Node {
         let view = self.view();
         let held = view.tenant(tenant).ok_or_else(WireError::refused)?;
         if !held.tenant().awaits_backups(clock::wall()) {
-            return Ok(BackupConfirmed { is_required: false });
+            let waived_until = held.tenant().backup_waiver.filter(|_| held.tenant().needs_backups());
+            return Ok(BackupConfirmed { is_required: false, waived_until });
         }
         let (positions, mut outcomes) = (self.backups.positions(), self.backups.outcomes());
         let check = || match asked {
@@ -141,7 +142,7 @@ impl Node {
                 Err(BackupWait::Pending) if is_here && tokio::time::Instant::now() < until => {
                     let _ = tokio::time::timeout(POLL_INTERVAL, outcomes.changed()).await;
                 }
-                checked => return Ok(checked.map(|()| BackupConfirmed { is_required: true })?),
+                checked => return Ok(checked.map(|()| BackupConfirmed { is_required: true, waived_until: None })?),
             }
         }
     }

@@ -101,6 +101,11 @@ pub const STEPS: &[Step] = &[
             life.soon(|| Check::Effect.require(version()? != before, "the client still encrypts with the old version"))
         },
     },
+    Step {
+        name: "second-gateway-encrypts",
+        weight: |model| model.weight(model.has_clients && model.has_room(), 2),
+        run: encrypt_at_second_gateway,
+    },
     Step { name: "restart-gateway", weight: |model| model.weight(model.has_clients, 2), run: Life::restart_gateway },
 ];
 
@@ -116,6 +121,19 @@ fn encrypt(life: &mut Life) -> Result<(), Fault> {
     let ciphertext = life.soon(|| Ok(life.vault()?.encrypt(&name)?))?;
     life.model.data.insert(name, Data::Ciphertext(ciphertext));
     Ok(())
+}
+
+/// A gateway that has encrypted before learns of a rotation only from the next request.
+fn encrypt_at_second_gateway(life: &mut Life) -> Result<(), Fault> {
+    let (name, machine) = (life.dice.name("ciphertext"), life.running_gateway().machine.clone());
+    let second = life.spawn_gateway(&machine, &format!("{name}-"))?;
+    (0..2).try_for_each(|_| life.soon(|| Ok(life.vault_at(&second)?.encrypt(&name)?)).map(drop))?;
+    life.say(format!("a client of Vault's API requires a new version, and encrypts {name} at the second gateway"));
+    let required = life.soon(|| Ok(life.vault()?.rotate_and_require()?))?;
+    let ciphertext = life.soon(|| Ok(life.vault_at(&second)?.encrypt(&name)?))?;
+    let is_new = ciphertext.starts_with(&format!("vault:v{required}:"));
+    life.model.data.insert(name, Data::Ciphertext(ciphertext));
+    Check::Effect.require(is_new, "the second gateway encrypts below `min_encryption_version`")
 }
 
 fn bind_disk(life: &mut Life) -> Result<(), Fault> {

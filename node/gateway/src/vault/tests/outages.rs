@@ -107,3 +107,22 @@ async fn a_decryption_overlaps_the_search_for_its_key_but_needs_its_result() {
     assert!(status == 400 && answer.to_string().contains("too old"), "{answer}");
     assert_eq!(decryptions(), 2, "it began with the key that it knew");
 }
+
+#[tokio::test]
+async fn an_earlier_version_encrypts_only_while_nothing_forbids_it() {
+    for minimum in ["min_encryption_version", "min_decryption_version"] {
+        let scene = Scene::with_deletable_key().await;
+        let ciphertext = json!({ "ciphertext": scene.send(ENCRYPT, &plaintext()).await.1["data"]["ciphertext"] });
+        scene.service.hold_version("transit/transit/app");
+        scene.succeed(&[(ROTATE, NONE)]).await;
+        assert_eq!(scene.send(ENCRYPT, &plaintext()).await.1["data"]["key_version"], 1);
+        assert_eq!(scene.send(ENCRYPT, &json!({ "plaintext": "YQ==", "key_version": 2 })).await.0, 503);
+
+        scene.succeed(&[(CONFIG, json!({ minimum: 2 }))]).await;
+        for (request, body) in [(ENCRYPT, plaintext()), ("POST /v1/transit/datakey/wrapped/app", json!({}))] {
+            assert_eq!(scene.send(request, &body).await.0, 503, "{minimum}: {request}");
+        }
+        assert_ne!(scene.send("POST /v1/transit/rewrap/app", &ciphertext).await.0, 200, "{minimum}");
+        assert_eq!(scene.version_in_outage().await, None, "{minimum}");
+    }
+}

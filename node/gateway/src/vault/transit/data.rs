@@ -113,6 +113,17 @@ async fn encrypt_items(
     let (items, errors) = separate(inputs.into_iter().zip(fields).map(check).collect());
     let encrypted =
         if items.is_empty() { Vec::new() } else { call.service.encrypt(&call.caller, key.object.key, items).await? };
+    let names_latest = fields.iter().any(|fields| matches!(fields.number("key_version"), Ok(Some(1..))));
+    let is_outdated = |Encrypted { version, .. }: &Encrypted| {
+        key.is_too_old_to_encrypt(*version)
+            || (names_latest && key.number(*version).is_some_and(|own| own < key.latest()))
+    };
+    if encrypted.iter().any(is_outdated) {
+        return Err(Failure::unavailable(
+            "this gateway cannot use the latest key version yet, and the key's minimum versions or `key_version` forbid an \
+             earlier one; try again, and have an admin run `keymesh status` if this lasts",
+        ));
+    }
     let describe = |encrypted: Encrypted| {
         // Another gateway can have added the version a moment ago.
         let number = key.number(encrypted.version).unwrap_or(key.latest() + 1);

@@ -156,6 +156,11 @@ impl Key {
         self.number(version).is_some_and(|number| number < self.min_own_decryption())
     }
 
+    /// Returns true if the key's settings forbid new data under a version.
+    pub(super) fn is_too_old_to_encrypt(&self, version: VersionId) -> bool {
+        self.is_too_old(version) || self.number(version).is_some_and(|own| own < self.settings.min_encryption as usize)
+    }
+
     pub(super) fn describe(&self, name: &str) -> Value {
         let versions = self.numbered();
         let versions = versions.map(|(number, version)| (number.to_string(), Value::from(version.created.0 / 1000)));
