@@ -303,7 +303,7 @@ reasons! {
     KeyDestroyed = "key-destroyed":
         "admins decided to destroy this key",
         "until shortly before it is erased, they can cancel that with `keymesh key destroy KEY --cancel`; \
-        afterwards, give the machine another key";
+        afterwards, only `keymesh-rescue` can get it, from an earlier backup; without one, give the machine another key";
     KeyInactive = "key-inactive":
         "this key is not active",
         "give the machine another key, or ask an admin";

@@ -602,7 +602,8 @@ fn by_state(
             Answer::new("restored", refused.to_string(), [next.to_owned()])
         }
         RefusalReason::State(KeyState::Destroyed) if is_too_late => {
-            Answer::new("key-state", "the key is destroyed, and it is too late to cancel that".to_owned(), [])
+            let rescue = "`keymesh-rescue` can get it from a backup from before its erasure".to_owned();
+            Answer::new("key-state", "the key is destroyed, and it is too late to cancel that".to_owned(), [rescue])
         }
         RefusalReason::State(state) => {
             let (what, next) = by_key_state(*state, &path, once_final);
