@@ -12,6 +12,7 @@ pub mod expire;
 mod left_out;
 pub mod max_age;
 pub mod of_clients;
+pub(crate) mod old_names;
 pub mod orphans;
 pub mod rotate;
 
@@ -192,7 +193,11 @@ pub(crate) fn create_for(
     }
     changes.held.load_named(keyring, &name)?;
     let same = |key: &Key| key.has_name(keyring, &name);
-    if let Some((known, key)) = changes.held.tenant().loaded_keys().iter().find(|(_, key)| same(key)) {
+    let namesakes = changes.held.tenant().loaded_keys().iter().filter(|(_, key)| same(key));
+    if let Some((known, key)) = namesakes.min_by_key(|(_, key)| key.state) {
+        if key.state == KeyState::Destroyed {
+            return Err(old_names::reserved(&path, known));
+        }
         if let Some(newest) = key.newest().filter(|_| owner.is_some() && key.owner.as_deref() == owner.as_ref()) {
             let (tenant, version) = (changes.held.tenant(), newest.wrapped.version);
             let class = tenant.keyrings().get(&keyring).map(|keyring| class_word(&keyring.class));

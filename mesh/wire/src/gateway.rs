@@ -39,6 +39,9 @@ pub const ORIGIN_BYTES: usize = 256;
 /// The name of the key under which gateways encrypt the attributes of the other keys in a keyring. Every gateway of the
 /// keyring opens it at its start, before any client has logged in.
 pub const INDEX_KEY: &str = ".index";
+/// The start of the name that admins give a client's key if another one has taken its own. Gateways append a dot and the whole
+/// name of the key to the name that the client knows.
+pub const RESTORED_PREFIX: &str = "restored-";
 /// The maximum size of one sealed item's capsule. It contains a key and never the data itself.
 pub const CAPSULE_BYTES: usize = 512;
 

@@ -83,6 +83,8 @@ struct State {
     open_creation: Option<KeyId>,
     /// The version that encrypts instead of the newest one.
     held_version: Option<VersionId>,
+    /// The objects that admins are destroying.
+    reserved: Vec<Arc<Object>>,
 }
 
 #[derive(Debug)]
@@ -109,6 +111,7 @@ impl MemoryService {
             leaves_creation_open: false,
             open_creation: None,
             held_version: None,
+            reserved: Vec::new(),
         };
         Arc::new(Self {
             state: Mutex::new(state),
@@ -164,6 +167,21 @@ impl MemoryService {
     pub(crate) fn hold_version(&self, name: &str) {
         let newest = self.object(name).and_then(|object| object.versions.last().copied());
         self.lock().held_version = newest.map(|newest| newest.version);
+    }
+
+    /// Lets admins destroy the object with this name, which stays reserved.
+    pub(crate) fn doom(&self, name: &str) {
+        let State { objects, reserved, .. } = &mut *self.lock();
+        reserved.extend(objects.extract_if(.., |_, one| one.object.name == name).map(|(_, one)| Arc::new(one.object)));
+    }
+
+    /// Lets admins bring back the deleted object with this name, with a suffix.
+    pub(crate) fn bring_back(&self, name: &str, suffix: &str) {
+        let is_meant = |object: &&mut Object| object.name == name && object.state == KeyState::Destroyed;
+        for object in self.lock().objects.values_mut().map(|stored| &mut stored.object).filter(is_meant) {
+            object.name.push_str(suffix);
+            (object.state, object.suffix) = (KeyState::Active, Some(suffix.to_owned()));
+        }
     }
 
     /// Loses the attributes of the objects with this name.
@@ -320,10 +338,14 @@ impl MemoryService {
         if state.objects_of(caller).any(|object| object.name == new.name) {
             return Err(ServiceError::NameTaken);
         }
+        if state.reserved.iter().any(|object| object.name == new.name) {
+            return Err(ServiceError::NameReserved);
+        }
         let key = KeyId::from_bytes(random_bytes());
         let object = Object {
             key,
             name: new.name,
+            suffix: None,
             state: KeyState::Active,
             created: wall(),
             versions: Vec::new(),
@@ -451,6 +473,10 @@ impl KeyService for MemoryService {
         }))
     }
 
+    fn list_reserved<'a>(&'a self, _: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
+        reply(Ok(self.lock().reserved.clone()))
+    }
+
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {
         reply(self.create_now(caller, new))
     }
@@ -482,6 +508,7 @@ impl KeyService for MemoryService {
             }
             stored.add(value.into_bytes());
             (stored.object.attributes, stored.object.gaps.attributes) = (attributes, false);
+            stored.object.suffix = None;
             Ok(stored.object.clone())
         }))
     }
@@ -491,6 +518,7 @@ impl KeyService for MemoryService {
             check_length("the attributes", attributes.len(), ATTRIBUTE_BYTES)?;
             let stored = state.object_mut(caller, key)?;
             (stored.object.attributes, stored.object.gaps.attributes) = (attributes, false);
+            stored.object.suffix = None;
             Ok(stored.object.clone())
         }))
     }

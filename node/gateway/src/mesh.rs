@@ -262,6 +262,10 @@ impl KeyService for MeshService {
         Box::pin(self.in_turn(self.list_for(caller, Duration::ZERO)))
     }
 
+    fn list_reserved<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
+        Box::pin(self.in_turn(self.list_reserved_for(caller)))
+    }
+
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {
         Box::pin(self.create_for(caller, new))
     }

@@ -67,7 +67,7 @@ fn outcome(error: &ServiceError) -> &'static str {
         ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) => "unavailable",
         ServiceError::OutcomeUnknown(_) => "unknown",
         ServiceError::NotFound => "not-found",
-        ServiceError::NameTaken | ServiceError::Conflict => "conflict",
+        ServiceError::NameTaken | ServiceError::NameReserved | ServiceError::Conflict => "conflict",
         ServiceError::NotActive(_) => "not-active",
         ServiceError::Invalid(_) | ServiceError::TooLarge { .. } => "invalid",
     }
@@ -134,6 +134,10 @@ impl<S: KeyService> KeyService for MeteredService<S> {
 
     fn list_now<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
         self.counted(caller, self.service.list_now(caller))
+    }
+
+    fn list_reserved<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
+        self.counted(caller, self.service.list_reserved(caller))
     }
 
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object> {

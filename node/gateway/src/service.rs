@@ -80,6 +80,12 @@ pub enum ServiceError {
     /// Another object has the name.
     #[error("another object has this name")]
     NameTaken,
+    /// An object with the name is destroyed, and could still return.
+    #[error(
+        "admins are destroying an object with this name, which is reserved until its erasure; use another name, or have them \
+         run `keymesh key destroy KEY --cancel`"
+    )]
+    NameReserved,
     /// The object has changed since the caller read it.
     #[error("the object has changed in the meantime")]
     Conflict,
@@ -223,6 +229,8 @@ pub struct Object {
     pub key: KeyId,
     /// The name that the client gave.
     pub name: String,
+    /// The end of `name` if admins added it to bring the object back. Names in the attributes still lack it.
+    pub suffix: Option<String>,
     pub state: KeyState,
     pub created: WallTime,
     /// The versions of the value, oldest first.
@@ -376,10 +384,13 @@ pub trait KeyService: Send + Sync + 'static {
         self.list(caller)
     }
 
+    /// Returns the objects whose destruction admins can still cancel, as of the last list. Their names are reserved.
+    fn list_reserved<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>>;
+
     /// Creates an object.
     ///
     /// # Errors
-    /// [`ServiceError::NameTaken`], [`ServiceError::QuotaFull`].
+    /// [`ServiceError::NameTaken`], [`ServiceError::NameReserved`], [`ServiceError::QuotaFull`].
     fn create<'a>(&'a self, caller: &'a Caller, new: NewObject) -> Reply<'a, Object>;
 
     /// Returns an object whose creation for this client ended with [`ServiceError::OutcomeUnknown`], if it exists now and

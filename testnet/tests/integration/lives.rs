@@ -6,7 +6,8 @@ use keymesh_testnet::testnet::TIMEOUT;
 
 /// The steps are written out, because those of a seed change with every new step or weight.
 const LIVES: [&str; 5] = [
-    "replace-root:1 replace-node:2 ask-who:5 add-gateway:3 second-gateway-encrypts:12 destroy-deleted:9 \
+    "replace-root:1 replace-node:2 ask-who:5 add-gateway:3 second-gateway-encrypts:12 \
+     cancel-destruction-of-secret:13 bring-back-secret:14 destroy-deleted:9 \
      enrol-confidential-machine:4 hold-azure-issuer:6 exempt-platform:7 renew-certificate:8 name-holders:10 confirm-history:11",
     "launch-fleet-machine:21 rotate-own-key:22 \
      add-machine:1 hang-node:23 hang-disk:25 cut-off-node:24 lose-node:2 replace-node:3 back-up:4 add-admin:5 revoke-machine:6 lose-everything:7 recover-roots:8 \

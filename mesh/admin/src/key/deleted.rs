@@ -132,7 +132,8 @@ mod tests {
     use keymesh_entries::excerpts::inbox::InboxExcerpt;
     use keymesh_mesh::state::document::RestoreRules;
     use keymesh_wire::body::{
-        Body, ClientOperation, ClientProtocol, KeyState, KeyStateChange, NewAttributes, NewClient, Role, Scope, Subject,
+        Body, ClientOperation, ClientProtocol, KeyState, KeyStateChange, Named, NewAttributes, NewClient, Renaming,
+        Role, Scope, Subject,
     };
 
     use super::*;
@@ -199,6 +200,19 @@ mod tests {
         }));
         assert_eq!(counts(&tenant, 6, false), (0, 0));
         assert_eq!(InboxExcerpt::of(&tenant.document()).deleted, []);
+    }
+
+    #[test]
+    fn a_deleted_key_returns_under_another_name_only_if_its_own_is_in_use() {
+        let (mut tenant, deletion) = (with_gateway(), [("gateway", KeyState::Deactivated)]);
+        let [first, second] = ["disk", "later"].map(|name| store(&mut tenant, name, &deletion));
+        let third = store(&mut tenant, "last", &[]);
+        let mut after_reuse = |key| {
+            tenant.decide(&tenant.state().renaming(Renaming { object: Named::Key(key), name: "disk".into() }));
+            crate::key::old_names::for_return(&tenant.document(), &first)
+        };
+        assert_eq!(after_reuse(second), None, "the client deleted that one, too");
+        assert_eq!(after_reuse(third), Some(format!("restored-{}", &first.to_string()["key_".len()..][..8])));
     }
 
     fn need_two_admins(tenant: &mut TestFleet) {

@@ -2,17 +2,20 @@
 //!
 //! The keys return suspended, because some of these statements may have been right.
 //!
+//! A key that a client deleted is deactivated, too. It returns active, because no person ended it.
+//!
 //! This works before and after a restore, so a restore needs no list of a thief's deactivations.
 
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, Deactivations, KeyState};
+use keymesh_wire::body::{Body, Deactivations, KeyState, Named, Renaming};
 use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use keymesh_wire::limits::LIFT_TARGETS;
 use serde_json::json;
 
 use crate::error::AdminError;
+use crate::key::old_names;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::author;
@@ -58,19 +61,37 @@ pub fn by_author(env: &Env, text: &str) -> Result<Plan, AdminError> {
     }))
 }
 
-/// Proposes to turn the deactivations of one key into suspensions, whatever rights their authors have.
+/// Proposes to turn the deactivations of one key into suspensions, whatever rights their authors have. If a client deleted the key,
+/// also proposes to end these.
 pub(super) fn of_key(env: &Env, mut changes: ChangeSet, key: KeyId) -> Result<Plan, AdminError> {
     let (document, path) = (&changes.held.document, printable(&key_path(changes.held.tenant(), &key)));
+    let (is_deleted, new_name) = (document.deleted_key(key).is_some(), old_names::for_return(document, &key));
     let statements = document.graph().entries().iter().map(|entry| &entry.statement);
     let of_key = statements.filter(|one| matches!(one.body(), Some(Body::SetKeyState(change)) if change.key == key));
     let authors: BTreeSet<PrincipalId> = of_key.map(|one| one.author()).collect();
     let undo = |author: PrincipalId| {
         let own = in_force(document, &author).into_iter().filter(|(_, of)| *of == key).map(|(statement, _)| statement);
         let own = Vec::from_iter(own.take(LIFT_TARGETS));
-        (!own.is_empty()).then(|| Body::UndoDeactivations(Deactivations::new(author, own)))
+        (!own.is_empty()).then(|| Deactivations::new(author, own))
     };
-    for undoing in Vec::from_iter(authors.into_iter().filter_map(undo)) {
-        changes.add(env, &undoing)?;
+    let undoings = Vec::from_iter(authors.into_iter().filter_map(undo));
+    let lifted: Vec<StatementId> = undoings.iter().flat_map(|undoing| undoing.statements.clone()).collect();
+    if let Some(name) = new_name.clone() {
+        changes.add(env, &changes.held.tenant().renaming(Renaming { object: Named::Key(key), name }))?;
+    }
+    for undoing in undoings {
+        changes.add(env, &Body::UndoDeactivations(undoing))?;
+    }
+    let renamed = new_name.as_ref().map(|name| {
+        format!("Another key has its name, so this one returns as {name}. Its client then finds it as NAME.{name}")
+    });
+    let facts = json!({ "keys": [key], "name": new_name });
+    if is_deleted {
+        super::add(env, &mut changes, &lifted)?;
+        return Ok(Draft::of(env, changes).send(NodeSelection::All, move |_, sent| {
+            let what = format!("the deletion of key {path} {} undone", sent.report().verb());
+            sent.outcome(what).lines(renamed).facts(facts)
+        }));
     }
     let impact = vec![
         format!("turn the end of key {path} into a suspension"),
@@ -80,7 +101,7 @@ pub(super) fn of_key(env: &Env, mut changes: ChangeSet, key: KeyId) -> Result<Pl
         let what = format!("the end of key {path} {} turned into a suspension", sent.report().verb());
         let next =
             "Once this is in effect, repeat this command to use the key again. If it may be known, rotate it then";
-        sent.outcome(what).line(next).facts(json!({ "keys": [key] }))
+        sent.outcome(what).lines(renamed).line(next).facts(facts)
     }))
 }
 

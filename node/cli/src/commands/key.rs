@@ -115,8 +115,16 @@ stay open.")]
     /// Stop releasing a key until it is resumed
     #[command(after_help = "Example:\n  keymesh key suspend payments/volumes/web-1 --as ann.key")]
     Suspend(Ending),
-    /// Propose to resume releases of a suspended key
-    #[command(alias = "unsuspend", after_help = "Example:\n  keymesh key resume payments/volumes/web-1 --as ann.key")]
+    /// Propose to resume releases of a suspended key, or to bring back one that a client deleted
+    #[command(
+        alias = "unsuspend",
+        after_help = "\
+Examples:
+  keymesh key resume payments/volumes/web-1 --as ann.key
+  keymesh key resume key_3f9a… --as ann.key     # `keymesh key destroy --deleted 0s --dry-run --json` lists deleted keys
+
+A deleted key needs more than half of the admins. If its client has reused the name, the command names a new one."
+    )]
     Resume(Target),
     /// Retire a key permanently; its ciphertexts remain
     #[command(after_help = "Example:\n  keymesh key deactivate payments/volumes/web-1 --as ann.key")]

@@ -265,6 +265,23 @@ impl Attributes {
         self.named(NAME).filter_map(Attribute::name_value)
     }
 
+    /// Appends a text to all Names.
+    pub(crate) fn extend_names(&mut self, suffix: &str) {
+        for attribute in self.0.iter_mut().filter(|attribute| attribute.name == NAME) {
+            let Value::Structure(fields) = attribute.value() else { continue };
+            let mut longer = Writer::default();
+            longer.structure(tags::ATTRIBUTE_VALUE, |writer| {
+                for field in fields.items() {
+                    match field.value {
+                        Value::Text(text) => writer.text(field.tag, &format!("{text}{suffix}")),
+                        other => writer.item(field.tag, other),
+                    }
+                }
+            });
+            attribute.value = longer.items().to_vec();
+        }
+    }
+
     pub fn integer(&self, name: &str) -> Option<i32> {
         match self.value(name) {
             Some(Value::Integer(value)) => Some(value),

@@ -42,9 +42,10 @@ impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         let reason = match error {
             ServiceError::NotFound => ResultReason::ItemNotFound,
-            ServiceError::Refused | ServiceError::QuotaFull | ServiceError::NotActive(_) => {
-                ResultReason::PermissionDenied
-            }
+            ServiceError::Refused
+            | ServiceError::QuotaFull
+            | ServiceError::NameReserved
+            | ServiceError::NotActive(_) => ResultReason::PermissionDenied,
             ServiceError::Invalid(_) | ServiceError::TooLarge { .. } | ServiceError::NameTaken => {
                 ResultReason::InvalidField
             }

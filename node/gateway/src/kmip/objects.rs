@@ -99,6 +99,15 @@ pub struct Record {
 }
 
 impl Record {
+    /// Decodes the record of an object, with the names that it has now.
+    pub(crate) fn of(object: &Object) -> Option<Self> {
+        let mut record = Self::from_bytes(&object.attributes)?;
+        if let Some(suffix) = &object.suffix {
+            record.attributes.extend_names(suffix);
+        }
+        Some(record)
+    }
+
     pub fn new(object_type: ObjectType, attributes: Attributes) -> Self {
         Self {
             object_type: object_type.number(),
@@ -209,7 +218,7 @@ pub struct Stored {
 impl Stored {
     /// Decodes an object; `None` if it is destroyed or belongs to another protocol.
     pub fn new(object: Arc<Object>) -> Option<Self> {
-        let record = Record::from_bytes(&object.attributes)?;
+        let record = Record::of(&object)?;
         let stored = Self { id: ObjectId::of(&object.key), object, record };
         (stored.object.state != KeyState::Destroyed).then_some(stored)
     }

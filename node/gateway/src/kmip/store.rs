@@ -107,7 +107,7 @@ impl Store<'_> {
             let new = NewObject { name, attributes: attributes.clone(), value };
             match self.service.create(self.caller, new).await {
                 // An object that was renamed or replaced, or that another client has just created.
-                Err(ServiceError::NameTaken) => self.check_names(&names, except).await?,
+                Err(ServiceError::NameTaken | ServiceError::NameReserved) => self.check_names(&names, except).await?,
                 Err(error) => return Err(error.into()),
                 Ok(object) => {
                     let object = Stored::new(Arc::new(object));
@@ -134,8 +134,8 @@ impl Store<'_> {
         Ok(Stored::new(Arc::new(first)).filter(|_| is_same))
     }
 
-    /// Returns an error if an object other than `except` has one of these names now. Another gateway may have created it
-    /// a moment ago.
+    /// Returns an error if an object other than `except` has or reserves one of these names now. Another gateway may have
+    /// created it a moment ago.
     pub(crate) async fn check_names(&self, names: &[&str], except: Option<ObjectId>) -> Result<(), Failure> {
         if names.is_empty() {
             return Ok(());
@@ -144,7 +144,13 @@ impl Store<'_> {
         let is_taken = objects.into_iter().filter_map(lost_records::as_listed).any(|object| {
             Some(object.id) != except && object.record.attributes.names().any(|name| names.contains(&name))
         });
-        if is_taken { Err(ServiceError::NameTaken.into()) } else { Ok(()) }
+        if is_taken {
+            return Err(ServiceError::NameTaken.into());
+        }
+        let reserved = self.service.list_reserved(self.caller).await?;
+        let mut records = reserved.iter().filter_map(|object| Record::of(object));
+        let is_reserved = records.any(|record| record.attributes.names().any(|name| names.contains(&name)));
+        if is_reserved { Err(ServiceError::NameReserved.into()) } else { Ok(()) }
     }
 
     /// Changes an object's record and stores it, unless it stays the same.

@@ -191,9 +191,10 @@ impl Plugin {
             ServiceError::NotFound => {
                 Status::failed_precondition(format!("{message}: its key or this version does not exist"))
             }
-            ServiceError::NotActive(_) | ServiceError::NameTaken | ServiceError::Conflict => {
-                Status::failed_precondition(message)
-            }
+            ServiceError::NotActive(_)
+            | ServiceError::NameTaken
+            | ServiceError::NameReserved
+            | ServiceError::Conflict => Status::failed_precondition(message),
         }
     }
 }

@@ -151,7 +151,9 @@ impl Objects {
             let change = KeyStateChange { key, keyring: keyring.id, state: KeyState::Deactivated, is_unused: false };
             changes.bodies.push((time, Body::SetKeyState(change)));
         }
-        let record = Record { is_hidden: true, time, ..record_of(stored) };
+        // The attributes still lack a suffix that admins gave the name.
+        let name = stored.record.as_ref().map_or(&stored.object.name, |record| &record.name).clone();
+        let record = Record { name, is_hidden: true, time, ..record_of(stored) };
         self.set_record(&mut changes, caller, keyring, key, &record).await?;
         Ok(changes)
     }
@@ -175,7 +177,7 @@ impl Objects {
     /// Notes that this gateway has replaced an object's record, and returns the object.
     fn replaced(&self, keyring: &Keyring, stored: &Stored, record: Record) -> Arc<Stored> {
         let gaps = Gaps { attributes: false, ..stored.object.gaps };
-        let object = Object { attributes: record.attributes.clone(), gaps, ..(*stored.object).clone() };
+        let object = Object { attributes: record.attributes.clone(), suffix: None, gaps, ..(*stored.object).clone() };
         let changed = Arc::new(Stored { object: Arc::new(object), record: Some(record), ..stored.clone() });
         self.changed(&keyring.id, stored.object.key, Some(changed.clone()));
         changed

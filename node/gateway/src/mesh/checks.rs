@@ -230,6 +230,7 @@ mod tests {
             key: KEY,
             names: ["orders".into()].into(),
             state,
+            is_erased: false,
             versions: (1..=versions).map(version).collect(),
             late: BTreeSet::new(),
             records: BTreeSet::new(),

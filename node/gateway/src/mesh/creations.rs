@@ -70,8 +70,8 @@ impl Objects {
     /// Creates an object.
     ///
     /// # Errors
-    /// [`ServiceError::NameTaken`], [`ServiceError::Refused`], [`ServiceError::QuotaFull`], [`ServiceError::Unavailable`],
-    /// [`ServiceError::OutcomeUnknown`].
+    /// [`ServiceError::NameTaken`], [`ServiceError::NameReserved`], [`ServiceError::Refused`], [`ServiceError::QuotaFull`],
+    /// [`ServiceError::Unavailable`], [`ServiceError::OutcomeUnknown`].
     pub async fn create(
         &self,
         caller: &Caller,
@@ -80,8 +80,12 @@ impl Objects {
     ) -> Result<Arc<Stored>, ServiceError> {
         self.submissions.complete_earlier(keyring).await?;
         for attempt in 0..CREATE_ATTEMPTS {
-            if !self.named(caller, keyring, &new.name).await?.is_empty() {
+            let namesakes = self.named(caller, keyring, &new.name).await?;
+            if namesakes.iter().any(|other| !other.is_reserved()) {
                 break;
+            }
+            if !namesakes.is_empty() {
+                return Err(ServiceError::NameReserved);
             }
             let nonce = Nonce::from_bytes(random_bytes());
             let key = key_id(&self.document, &self.connections.identity().principal(), &nonce);

@@ -194,6 +194,7 @@ mod tests {
             key: KeyId::from_bytes([byte; 32]),
             names: [INDEX_KEY.to_owned()].into(),
             state: KeyState::Active,
+            is_erased: false,
             versions: vec![version],
             late: BTreeSet::new(),
             records: BTreeSet::new(),

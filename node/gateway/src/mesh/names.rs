@@ -5,11 +5,13 @@
 //!
 //! A hash of 64 bits does not identify a name: whoever chooses two names can give them the same hash. So gateways compare
 //! the exact names, and use the key's name only to find candidates.
+//!
+//! Admins cannot change a record. So if they rename a key to `restored-…`, its object has that name as a suffix.
 
 use std::collections::BTreeSet;
 
 use data_encoding::HEXLOWER;
-use keymesh_wire::gateway::INDEX_KEY;
+use keymesh_wire::gateway::{INDEX_KEY, RESTORED_PREFIX};
 use keymesh_wire::name;
 use sha2::{Digest as _, Sha256};
 
@@ -32,6 +34,22 @@ pub fn key_name(object: &str) -> String {
     let readable = readable.trim_start_matches(['.', '-']);
     let hash = HEXLOWER.encode(&Sha256::digest(object)[..HASH_DIGITS / 2]);
     format!("{}.{hash}", if readable.is_empty() { "object" } else { readable })
+}
+
+/// Returns the names of all keys that can store the object with this name.
+pub(crate) fn key_names(object: &str) -> impl Iterator<Item = String> {
+    let restored = object.rsplit_once('.').map(|(_, end)| end).filter(|end| is_restored(end));
+    [key_name(object)].into_iter().chain(restored.map(str::to_owned))
+}
+
+/// Returns what a key's names add to the name in its record.
+pub(crate) fn suffix(key: &BTreeSet<String>, recorded: &str) -> Option<String> {
+    let restored = key.iter().find(|name| is_restored(name) && *name != recorded)?;
+    Some(format!(".{restored}")).filter(|suffix| !recorded.ends_with(suffix))
+}
+
+fn is_restored(key: &str) -> bool {
+    key.starts_with(RESTORED_PREFIX) && !key.contains('.') && name::is_valid(key)
 }
 
 /// Returns true for the name of a key whose object has another name.

@@ -23,7 +23,7 @@ use super::creations::OpenCreations;
 use super::current::CurrentVersions;
 use super::custodians::{Custodians, Keyring};
 use super::index_keys::IndexKeys;
-use super::names::{is_index, key_name};
+use super::names::{is_index, key_names};
 use super::records::{Record, index_version};
 use super::requests::{Requests, WantedVersion};
 use super::stored::Stored;
@@ -113,7 +113,7 @@ impl Objects {
         lock(&self.lists).entry(*keyring).or_default().clone()
     }
 
-    /// Returns all objects of a keyring, from a list of at most this age.
+    /// Returns all objects of a keyring, including reserved ones, from a list of at most this age.
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
@@ -154,6 +154,7 @@ impl Objects {
 
     /// Returns the objects with this name, according to enough custodians. Several exist while gateways create them at
     /// the same time, or if a creation with an unknown outcome arrives after a retry. The one that was written last is first.
+    /// The result includes reserved ones.
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
@@ -163,13 +164,12 @@ impl Objects {
         keyring: &Keyring,
         name: &str,
     ) -> Result<Vec<Arc<Stored>>, ServiceError> {
-        let asked = KeyQuery {
-            keyring: Some(keyring.id),
-            name: Some(key_name(name)),
-            attributes: Some(true),
-            ..KeyQuery::default()
-        };
-        let mut found = self.read(caller, keyring, &asked, CHANGE_TIMEOUT).await?;
+        let mut found = Vec::new();
+        for name in key_names(name) {
+            let asked =
+                KeyQuery { keyring: Some(keyring.id), name: Some(name), attributes: Some(true), ..KeyQuery::default() };
+            found.extend(self.read(caller, keyring, &asked, CHANGE_TIMEOUT).await?);
+        }
         for stored in found.iter_mut().filter(|stored| stored.object.gaps.attributes) {
             lock(&self.list(&keyring.id).content).recovered_names.insert(stored.object.key, name.to_owned());
             set_name(stored, name);
@@ -214,7 +214,8 @@ impl Objects {
             attributes: Some(true),
             ..KeyQuery::default()
         };
-        let found = self.read(caller, keyring, &asked, change_timeout).await?.pop().map(Arc::new);
+        let found = self.read(caller, keyring, &asked, change_timeout).await?.pop();
+        let found = found.filter(|stored| !stored.is_reserved()).map(Arc::new);
         let list = self.list(&keyring.id);
         let mut content = lock(&list.content);
         match &found {

@@ -13,7 +13,7 @@ use keymesh_wire::secret::SecretBytes;
 use super::MeshService;
 use super::checks::Stamp;
 use super::custodians::Keyring;
-use super::objects::TIMEOUT;
+use super::objects::{LIST_AGE, TIMEOUT};
 use super::rounds::Rounds;
 use super::stored::Stored;
 use crate::cipher::fixed::{ADDITIONAL_BYTES, Metadata, SelectedKey};
@@ -59,7 +59,8 @@ impl MeshService {
     pub(super) async fn find_for(&self, caller: &Caller, name: &str) -> Result<Option<Object>, ServiceError> {
         let keyring = self.permitted_keyring(caller, &[]).await?;
         let keys = self.clients.keys_of(&caller.client);
-        let (asked, found) = (Stamp::now(), self.search(caller, keyring, name).await?);
+        let (asked, mut found) = (Stamp::now(), self.search(caller, keyring, name).await?);
+        found.retain(|stored| !stored.is_reserved());
         let visible = found.iter().find(|stored| is_visible(caller, &keys, stored));
         match visible {
             Some(stored) => {
@@ -77,10 +78,16 @@ impl MeshService {
         let keyring = self.permitted_keyring(caller, &[]).await?;
         let keys = self.clients.keys_of(&caller.client);
         let all = self.objects.all(caller, &keyring, age).await?;
-        let visible = all.iter().filter(|stored| is_visible(caller, &keys, stored));
+        let visible = all.iter().filter(|stored| !stored.is_reserved() && is_visible(caller, &keys, stored));
         let mut objects: Vec<Arc<Object>> = visible.map(|stored| stored.object.clone()).collect();
         objects.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(objects)
+    }
+
+    pub(super) async fn list_reserved_for(&self, caller: &Caller) -> Result<Vec<Arc<Object>>, ServiceError> {
+        let keyring = self.permitted_keyring(caller, &[]).await?;
+        let all = self.objects.all(caller, &keyring, LIST_AGE).await?;
+        Ok(all.iter().filter(|stored| stored.is_reserved()).map(|stored| stored.object.clone()).collect())
     }
 
     pub(super) async fn create_for(&self, caller: &Caller, new: NewObject) -> Result<Object, ServiceError> {
@@ -348,6 +355,7 @@ mod tests {
             let object = Object {
                 key: KeyId::from_bytes([1; 32]),
                 name: "access-key.km".to_owned(),
+                suffix: None,
                 state: KeyState::Active,
                 created: WallTime(1),
                 versions: Vec::<ObjectVersion>::new(),

@@ -9,7 +9,7 @@ use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::VersionId;
 use keymesh_wire::time::Millis;
 
-use super::names::has_hash;
+use super::names::{has_hash, suffix};
 use super::records::Record;
 use super::survey::{SurveyedKey, SurveyedVersion};
 use crate::service::{Object, ObjectVersion};
@@ -30,11 +30,13 @@ pub struct Stored {
 }
 
 impl Stored {
-    /// Combines an object's key with its record; `None` if the object no longer exists for clients.
+    /// Combines an object's key with its record; `None` if a client has deleted the object, or if it is erased. A
+    /// [reserved](Stored::is_reserved) one does not exist for clients either.
     pub fn new(surveyed: SurveyedKey, record: Option<Record>) -> Option<Self> {
         // If the record is lost, only the key's name is left.
         let is_usable = |name: &&String| *name != INDEX_KEY && (surveyed.gaps.attributes || !has_hash(name));
-        let name = record.as_ref().map(|record| &record.name).or(surveyed.names.iter().find(is_usable))?.clone();
+        let name = record.as_ref().map(|record| &record.name).or(surveyed.names.iter().find(is_usable))?;
+        let suffix = record.as_ref().and_then(|record| suffix(&surveyed.names, &record.name));
         let SurveyedVersion { time: created, is_generated, .. } = *surveyed.versions.first()?;
         let is_of_client = !is_generated && (record.is_some() || surveyed.gaps.attributes);
         let version = |known: &SurveyedVersion| ObjectVersion {
@@ -44,15 +46,24 @@ impl Stored {
         };
         let object = Object {
             key: surveyed.key,
-            name,
+            name: format!("{name}{}", suffix.as_deref().unwrap_or_default()),
+            suffix,
             state: surveyed.state,
             created,
             versions: surveyed.versions.iter().map(version).collect(),
             attributes: record.as_ref().map(|record| record.attributes.clone()).unwrap_or_default(),
             gaps: surveyed.gaps,
         };
-        let is_gone = surveyed.state == KeyState::Destroyed || record.as_ref().is_some_and(|record| record.is_hidden);
+        // A deletion deactivates the key, too. Admins undo only that, because they cannot write records.
+        let is_deleted =
+            surveyed.state >= KeyState::Deactivated && record.as_ref().is_some_and(|record| record.is_hidden);
+        let is_gone = is_deleted || (surveyed.state == KeyState::Destroyed && surveyed.is_erased);
         (!is_gone).then(|| Self { object: Arc::new(object), versions: surveyed.versions, late: surveyed.late, record })
+    }
+
+    /// Returns true if admins have destroyed the object, and may still cancel that. Another one with its name would then hide it.
+    pub fn is_reserved(&self) -> bool {
+        self.object.state == KeyState::Destroyed
     }
 
     /// Returns the newest version.
@@ -87,7 +98,7 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::mesh::names::key_name;
+    use crate::mesh::names::{key_name, key_names};
     use crate::service::Gaps;
 
     fn version(number: u8, time: WallTime) -> SurveyedVersion {
@@ -107,6 +118,7 @@ mod tests {
             key: KeyId::from_bytes([3; 32]),
             names: ["orders".into()].into(),
             state: KeyState::Active,
+            is_erased: false,
             versions: versions.to_vec(),
             late: BTreeSet::new(),
             records: BTreeSet::new(),
@@ -143,6 +155,41 @@ mod tests {
         assert_eq!(of_client.version(None), Some(own));
         assert_eq!(of_client.version(Some(rotated.version)), Some(rotated), "it may have encrypted data");
         assert_eq!(stored(&[own, rotated], None).version(None), Some(rotated), "an admin imported this key");
+    }
+
+    #[test]
+    fn a_name_is_free_once_its_client_has_deleted_it_or_it_is_erased() {
+        let first = version(1, WallTime(1));
+        for (state, is_hidden, is_erased, is_reserved) in [
+            (KeyState::Destroyed, false, false, Some(true)),
+            (KeyState::Destroyed, false, true, None),
+            (KeyState::Destroyed, true, false, None),
+            (KeyState::Deactivated, true, false, None),
+            (KeyState::Deactivated, false, false, Some(false)),
+            // Admins have brought it back.
+            (KeyState::Suspended, true, false, Some(false)),
+            (KeyState::Active, true, false, Some(false)),
+        ] {
+            let record = stored(&[first], Some(&first)).record.map(|record| Record { is_hidden, ..record });
+            let found = Stored::new(SurveyedKey { state, is_erased, ..key(&[first]) }, record);
+            assert_eq!(found.as_ref().map(Stored::is_reserved), is_reserved, "{state:?} {is_hidden} {is_erased}");
+        }
+    }
+
+    #[test]
+    fn an_object_is_found_under_the_name_that_admins_gave_it() {
+        let first = version(1, WallTime(1));
+        for (name, recorded, shown) in [
+            ("restored-1", "kv/Disk", "kv/Disk.restored-1"),
+            ("restored-1", "kv/Disk.restored-1", "kv/Disk.restored-1"),
+            ("restored-1", "restored-1", "restored-1"),
+            (&key_name("Restored-1"), "Restored-1", "Restored-1"),
+        ] {
+            let record = stored(&[first], Some(&first)).record.map(|record| Record { name: recorded.into(), ..record });
+            let found = Stored::new(SurveyedKey { names: [name.to_owned()].into(), ..key(&[first]) }, record);
+            assert_eq!(found.expect("it exists").object.name, shown);
+            assert!(key_names(shown).any(|asked| asked == name), "{shown}");
+        }
     }
 
     #[test]

@@ -28,6 +28,8 @@ pub(crate) struct SurveyedKey {
     pub key: KeyId,
     pub names: BTreeSet<String>,
     pub state: KeyState,
+    /// True if a node has confirmed its erasure, so that its destruction can no longer be cancelled. No clock shows that.
+    pub is_erased: bool,
     /// Oldest first, without withdrawn ones.
     pub versions: Vec<SurveyedVersion>,
     /// Versions whose author has lost the right to create them. They open, but encrypt nothing new.
@@ -143,7 +145,9 @@ impl Facts<'_> {
         if gaps.attributes || (versions.is_empty() && entries().any(|entry| entry.missing_versions > 0)) {
             self.is_settled &= self.quorums.can_store(self.asked);
         }
-        Some(SurveyedKey { key, names, state, versions, late, records, gaps })
+        let erased = self.reports.iter().filter(|(_, entry)| !entry.erased_by.is_empty());
+        let is_erased = self.quorums.can_vouch(&erased.map(|(node, _)| *node).collect());
+        Some(SurveyedKey { key, names, state, is_erased, versions, late, records, gaps })
     }
 
     /// Returns the records that count. If that is open, or if none does, returns all: an object without its record would not
@@ -327,6 +331,15 @@ mod tests {
         assert!(lost(&[old, old, old]));
         assert!(!lost(&[old, old, new]), "one node was rolled back, and one is behind");
         assert!(!lost(&[old, old]), "the third one may have it");
+    }
+
+    #[test]
+    fn one_custodian_cannot_declare_a_key_erased() {
+        let destroyed = entry(&[version(1)], KeyState::Destroyed);
+        let erased = KeyEntry { erased_by: [(NodeId::from_bytes([0; 32]), WallTime(1))].into(), ..destroyed.clone() };
+        let is_erased =
+            |second: &KeyEntry| survey(&[&erased, second, &destroyed].map(|one| vec![one.clone()])).keys[0].is_erased;
+        assert_eq!([&destroyed, &erased].map(is_erased), [false, true]);
     }
 
     #[test]

@@ -272,7 +272,9 @@ impl From<ServiceError> for Failure {
             }
             ServiceError::NotFound => StatusCode::NOT_FOUND,
             ServiceError::Invalid(_) | ServiceError::TooLarge { .. } => StatusCode::BAD_REQUEST,
-            ServiceError::NameTaken | ServiceError::Conflict => StatusCode::INTERNAL_SERVER_ERROR,
+            ServiceError::NameTaken | ServiceError::NameReserved | ServiceError::Conflict => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         Self::new(status, error.to_string())
     }

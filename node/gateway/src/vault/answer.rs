@@ -194,7 +194,9 @@ impl From<ServiceError> for Failure {
     fn from(error: ServiceError) -> Self {
         match error {
             ServiceError::Refused => Self::denied(),
-            ServiceError::QuotaFull => Self::new(StatusCode::FORBIDDEN, format!("permission denied: {error}")),
+            ServiceError::QuotaFull | ServiceError::NameReserved => {
+                Self::new(StatusCode::FORBIDDEN, format!("permission denied: {error}"))
+            }
             ServiceError::NotFound => Self::absent(),
             ServiceError::Throttled => Self::new(StatusCode::TOO_MANY_REQUESTS, error.to_string()),
             ServiceError::Unavailable(_) | ServiceError::AwaitsApproval(_) | ServiceError::OutcomeUnknown(_) => {

@@ -200,6 +200,7 @@ mod tests {
         Object {
             key: KeyId::from_bytes([0; 32]),
             name: "kv/secret/app".to_owned(),
+            suffix: None,
             state: KeyState::Active,
             created: WallTime(0),
             versions: Vec::new(),

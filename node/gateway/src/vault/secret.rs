@@ -250,6 +250,7 @@ mod tests {
         Object {
             key: KeyId::from_bytes([0; 32]),
             name: "kv/secret/app".to_owned(),
+            suffix: None,
             state: KeyState::Active,
             created: NOW,
             versions: values.iter().map(version).collect(),

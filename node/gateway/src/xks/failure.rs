@@ -79,7 +79,7 @@ impl From<ServiceError> for Failure {
             ServiceError::NotActive(_) => ErrorName::InvalidState,
             ServiceError::Invalid(_) => ErrorName::InvalidKeyUsage,
             ServiceError::TooLarge { .. } => ErrorName::UnsupportedOperation,
-            ServiceError::NameTaken | ServiceError::Conflict => ErrorName::Internal,
+            ServiceError::NameTaken | ServiceError::NameReserved | ServiceError::Conflict => ErrorName::Internal,
         };
         Self::new(name, error.to_string())
     }

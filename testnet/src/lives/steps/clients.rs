@@ -1,10 +1,13 @@
 //! Clients use a gateway.
 
+use serde_json::Value;
+
 use super::{Step, machines};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::gateway::CLIENTS;
 use crate::lives::life::{Life, text};
 use crate::lives::model::Data;
+use crate::protocols::RequestError;
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -90,6 +93,16 @@ pub const STEPS: &[Step] = &[
         },
     },
     Step {
+        name: "cancel-destruction-of-secret",
+        weight: |model| model.weight(model.has_clients && model.has_room(), 2),
+        run: cancel_destruction,
+    },
+    Step {
+        name: "bring-back-secret",
+        weight: |model| model.weight(model.has_clients && model.has_room() && !model.has_lost_node(), 2),
+        run: bring_back,
+    },
+    Step {
         name: "client-rotates",
         weight: |model| model.weight(model.has_clients, 3 + model.unfinished()),
         run: |life| {
@@ -120,6 +133,66 @@ fn encrypt(life: &mut Life) -> Result<(), Fault> {
     life.say(format!("a client of Vault's API encrypts {name}"));
     let ciphertext = life.soon(|| Ok(life.vault()?.encrypt(&name)?))?;
     life.model.data.insert(name, Data::Ciphertext(ciphertext));
+    Ok(())
+}
+
+/// Lets the client write a secret, and returns the id and the path of its key.
+fn write_secret(life: &mut Life, name: &str, password: &str) -> Result<(String, String), Fault> {
+    life.say(format!("a client of Vault's API writes {name}"));
+    life.soon(|| Ok(life.vault()?.write(name, password)?))?;
+    life.soon(|| {
+        let listed = life.look(&format!("key list --keyring {}", CLIENTS[0][0]))?;
+        let is_meant = |key: &&Value| key["state"] == "active" && text(&key["path"]).contains(&format!("-{name}."));
+        let key = listed.list("/keys")?.iter().find(is_meant).ok_or_else(|| Check::Effect.fault("it has no key"))?;
+        Ok((text(&key["key"]).to_owned(), text(&key["path"]).to_owned()))
+    })
+}
+
+fn expect_secret(life: &Life, name: &str, password: &str) -> Result<(), Fault> {
+    life.soon(|| Check::Effect.require(life.vault()?.read(name)?.1 == password, format!("{name} has another value")))
+}
+
+/// The client misses a secret that admins destroyed by mistake, and tries to create it again.
+fn cancel_destruction(life: &mut Life) -> Result<(), Fault> {
+    let name = life.dice.name("doomed");
+    let (key, path) = write_secret(life, &name, &name)?;
+    life.must_agree(&format!("key destroy {key}"))?;
+    life.soon(|| Check::Effect.require(life.vault()?.read(&name).is_err(), format!("the client still reads {name}")))?;
+    life.soon(|| {
+        let is_refused = matches!(life.vault()?.write(&name, "second"), Err(RequestError::Refused(_)));
+        Check::Refusal.require(is_refused, format!("the name {name} is not reserved"))
+    })?;
+    let created = life.keymesh("ann").run(["key", "create", &path])?;
+    Check::Refusal.require(!created.succeeded(), format!("`key create` takes the name {path}"))?;
+    life.must_agree(&format!("key destroy {key} --cancel"))?;
+    life.model.data.insert(name.clone(), Data::Secret);
+    expect_secret(life, &name, &name)
+}
+
+/// Admins bring back a secret that the client has deleted, and then again after the client has reused its name.
+fn bring_back(life: &mut Life) -> Result<(), Fault> {
+    let name = life.dice.name("returning");
+    let (key, _) = write_secret(life, &name, "first")?;
+    let delete = |life: &mut Life| {
+        life.say(format!("a client of Vault's API deletes {name}"));
+        life.soon(|| Ok(life.vault()?.delete(&name)?))?;
+        life.soon(|| {
+            let state = life.look(&format!("key show {key}"))?.text("/state")?;
+            Check::Effect.require(state == "deactivated", format!("the key of {name} is {state}"))
+        })
+    };
+    delete(life)?;
+    life.must_agree(&format!("key resume {key}"))?;
+    expect_secret(life, &name, "first")?;
+
+    delete(life)?;
+    write_secret(life, &name, &name)?;
+    life.model.data.insert(name.clone(), Data::Secret);
+    life.must_endorse(&format!("key resume {key}"))?;
+    let restored = format!("{name}.restored-{}", &key["key_".len()..][..8]);
+    expect_secret(life, &restored, "first")?;
+    life.soon(|| Ok(life.vault()?.write(&restored, &restored)?))?;
+    life.model.data.insert(restored, Data::Secret);
     Ok(())
 }
 

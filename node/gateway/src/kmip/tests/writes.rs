@@ -1,6 +1,6 @@
-//! Creations whose outcome is unknown, and objects whose records are lost.
+//! Creations whose outcome is unknown, objects whose records are lost, and names that admins may need again.
 
-use super::super::enums::Operation::{AddAttribute, Create, Get, Locate, Register};
+use super::super::enums::Operation::{AddAttribute, Create, Destroy, Get, Locate, ModifyAttribute, Register};
 use super::super::ttlv::{Value, Writer};
 use super::{AES_KEY, Client, attribute, create, id, name, register_secret};
 
@@ -75,6 +75,45 @@ async fn an_object_whose_record_is_lost_never_looks_like_a_missing_one() {
         .talk(&[
             (Locate, |_, writer| attribute(writer, "x-owner", Value::Integer(1)), "Unique Identifier #0"),
             (Locate, |_, writer| name(writer, "other"), ""),
+            (Get, |ids, writer| id(writer, &ids[0]), AES_KEY),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn a_destruction_reserves_the_present_name_of_its_object() {
+    let mut client = Client::new(1);
+    client.talk(&[(Create, create_disk, "Object Type 2, Unique Identifier #0")]).await;
+    let rename = |ids: &[String], writer: &mut Writer| {
+        id(writer, &ids[0]);
+        name(writer, "renamed");
+    };
+    let message = client.message(&[(ModifyAttribute, rename)]);
+    client.send(&message).await;
+    client.service.doom("disk");
+    client
+        .talk(&[
+            (Create, |_, writer| create(writer, |writer| name(writer, "renamed")), "PermissionDenied"),
+            (Create, create_disk, "Object Type 2, Unique Identifier #1"),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn an_object_that_returns_under_another_name_hides_none() {
+    let mut client = Client::new(1);
+    client
+        .talk(&[
+            (Create, create_disk, "Object Type 2, Unique Identifier #0"),
+            (Destroy, |ids, writer| id(writer, &ids[0]), "Unique Identifier #0"),
+            (Create, create_disk, "Object Type 2, Unique Identifier #1"),
+        ])
+        .await;
+    client.service.bring_back("disk", ".restored-1");
+    client
+        .talk(&[
+            (Locate, |_, writer| name(writer, "disk"), "Unique Identifier #1"),
+            (Locate, |_, writer| name(writer, "disk.restored-1"), "Unique Identifier #0"),
             (Get, |ids, writer| id(writer, &ids[0]), AES_KEY),
         ])
         .await;

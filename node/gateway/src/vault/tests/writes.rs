@@ -41,3 +41,18 @@ async fn a_full_quota_is_named() {
         assert!(status == 403 && text(&answer, "/errors/0").contains("keymesh namespace quota"), "{status} {answer}");
     }
 }
+
+#[tokio::test]
+async fn a_reserved_name_gets_no_new_secret_or_key() {
+    let (scene, body) = (Scene::new(), json!({ "data": {}, "plaintext": "YQ==" }));
+    for (request, name) in [
+        ("POST /v1/secret/data/app", "kv/secret/app"),
+        ("POST /v1/kv/app", "kv/kv/app"),
+        ("POST /v1/transit/encrypt/app", "transit/transit/app"),
+    ] {
+        scene.send(request, &body).await;
+        scene.service.doom(name);
+        let (status, answer) = scene.send(request, &body).await;
+        assert!(status == 403 && text(&answer, "/errors/0").contains("--cancel"), "{request}: {status} {answer}");
+    }
+}
