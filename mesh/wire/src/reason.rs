@@ -302,7 +302,7 @@ reasons! {
         "have admins undo that with `keymesh key resume`";
     KeyDestroyed = "key-destroyed":
         "admins decided to destroy this key",
-        "until shortly before it is erased, they can cancel that with `keymesh key destroy KEY --cancel`; \
+        "until its erasure is final, they can cancel that with `keymesh key destroy KEY --cancel`; \
         afterwards, only `keymesh-rescue` can get it, from an earlier backup; without one, give the machine another key";
     KeyInactive = "key-inactive":
         "this key is not active",

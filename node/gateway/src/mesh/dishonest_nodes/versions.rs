@@ -21,7 +21,7 @@ struct Script {
 fn version() -> VersionEntry {
     let (version, ciphertext) = (VERSION, BlobHash::of(CAPSULE));
     let wrapped = WrappedVersion { version, generation: 0, ciphertext, opened: None, origin: None, envelope: None };
-    VersionEntry { wrapped, time: WallTime(1), height: 0, late: false, author: ShownAuthor::default() }
+    VersionEntry { wrapped, time: WallTime(1), height: 0, late: false, ending: None, author: ShownAuthor::default() }
 }
 
 impl Script {
