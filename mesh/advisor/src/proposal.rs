@@ -120,6 +120,7 @@ pub fn permanent_effect(change: &Body) -> Option<&'static str> {
             }
             KeyState::Destroyed => Some("After a day, nodes erase the key, and data encrypted with it is lost."),
         },
+        Body::EndVersion(_) => Some("After a day, nodes refuse the version, and data encrypted with it is lost."),
         Body::AcceptProvider(_) => Some("The provider can keep what it has read. This cannot be undone."),
         Body::DeclareLost(_) => Some(
             "The named nodes will be permanently lost: others decide without them, also if they return. This cannot be undone.",

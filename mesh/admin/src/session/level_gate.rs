@@ -7,7 +7,7 @@ use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{FIRST_LEVEL, Rule, needed_level};
 use keymesh_wire::body::{Body, KeyState};
-use keymesh_wire::ids::StatementId;
+use keymesh_wire::ids::{KeyId, StatementId};
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::suite::{BASE_LEVEL, Level};
 
@@ -53,15 +53,12 @@ pub(crate) fn ensure_rule(tenant: &PartialState, rule: Rule) -> Result<(), Admin
 /// request stops it would depend on clocks, or on another statement.
 pub(crate) fn ensure_stoppable(document: &Document, id: &StatementId, proposal: &Body) -> Result<(), AdminError> {
     let Some(tenant) = document.tenant() else { return Ok(()) };
-    let is_declared = || {
-        let mut all = document.graph().entries().iter().filter_map(|entry| entry.statement.body());
-        all.any(|body| matches!(body, Body::DeclareUnused(named) if named.contains(id)))
-    };
+    let is_declared = |key: &KeyId| tenant.keys.get(key).is_some_and(|key| key.is_unopposed(id));
     let command = match proposal {
         Body::RetireRoot(new) if new.ends_versions && !is_lost(tenant, &new.root) => {
             "root replace --retire --end-old-versions"
         }
-        Body::SetKeyState(new) if new.state == KeyState::Destroyed && is_declared() => "key destroy --orphaned",
+        Body::SetKeyState(new) if !new.is_unused && is_declared(&new.key) => "key destroy --orphaned",
         _ => return Ok(()),
     };
     ensure_rule(tenant, Rule::BLOCKS_DECIDE_ERASURES)?;
@@ -105,7 +102,7 @@ fn cannot_wait(body: &Body) -> bool {
 mod tests {
     use keymesh_documents::{revoke, who};
     use keymesh_wire::body::KeyStateChange;
-    use keymesh_wire::ids::{KeyId, KeyringId};
+    use keymesh_wire::ids::KeyringId;
 
     use super::*;
 
