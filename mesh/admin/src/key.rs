@@ -17,7 +17,8 @@ pub mod orphans;
 pub mod rotate;
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_mesh::state::tenant::{DESTROY_DELAY, Key, Keyring};
+use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::tenant::{DESTROY_DELAY, ERASURE_NOTICE, Key, Keyring};
 use keymesh_wire::body::{
     Body, CustodyClass, GenerationRef, KeyOrigin, KeyState, KeyStateChange, NewKey, NewVersion, Owner, Role, Scope,
     WrappedVersion, key_id,
@@ -36,7 +37,6 @@ use crate::report::generations::Members;
 use crate::report::keys::{DuplicateKeys, KeyList, KeyReport};
 use crate::report::outcome::{ChangeOutcome, Outcome, SentReport};
 use crate::session::change_set::{BaseState, ChangeSet};
-use crate::session::clock;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::generation::{self, Caution, Recipient};
@@ -44,6 +44,7 @@ use crate::session::key_lengths;
 use crate::session::names::{self, principal_names};
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::sealing::{self, Material};
+use crate::session::{clock, equal_proposal};
 use crate::text::names::{key_path, keyring_path};
 use crate::text::natural_order::natural_key;
 use crate::text::page::PageRequest;
@@ -296,6 +297,13 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
     let may_be_lifted = ["lift", "undo-deactivations"].iter().any(|kind| changes.held.has_pending(kind));
     let is_needed =
         state != KeyState::Destroyed && (may_be_lifted || changes.held.fetched().is_some_and(is_somewhere_missing));
+    let body = Body::SetKeyState(KeyStateChange { key: id, keyring, state, is_unused: false });
+    // A request can still stop a destruction for lack of use, so that does not replace one by name.
+    let tenant = changes.held.tenant();
+    let erasure = tenant.loaded_keys().get(&id).filter(|key| key.owner.is_some()).and_then(|key| key.erase_after);
+    let may_stop =
+        state == KeyState::Destroyed && erasure.is_some_and(|after| tenant.can_cancel_erasure(after, env.now()));
+    let is_needed = is_needed || may_stop && equal_proposal::done(changes.held.read_whole(env)?, &body).is_none();
     // A client's deletion deactivates a key, too. A person's statement keeps it out of `key destroy --deleted`.
     if now == state && !is_needed && !(is_of_client && state == KeyState::Deactivated) {
         let erased = changes.held.tenant().loaded_keys().get(&id).and_then(|key| key.erase_after);
@@ -307,13 +315,14 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
             state_word(now)
         )));
     }
-    changes.add(env, &Body::SetKeyState(KeyStateChange { key: id, keyring, state, is_unused: false }))?;
+    changes.add(env, &body)?;
+    let notice = if changes.held.tenant().has(Rule::BLOCKS_DECIDE_ERASURES) { ERASURE_NOTICE } else { Millis(0) };
     let text = text.to_owned();
     let draft = Draft::of(env, changes)
         .impact(move |env, changes| impact::of_key(env, changes, &id, state, &impact::Releases::new()));
     // A restriction should reach all nodes at once.
     Ok(draft.send(NodeSelection::All, move |env, sent| {
-        let erased = (state == KeyState::Destroyed).then(|| clock::best(env).plus(DESTROY_DELAY));
+        let erased = (state == KeyState::Destroyed).then(|| clock::best(env).plus(DESTROY_DELAY).plus(notice));
         changed(sent.report(), &text, id, state, erased)
     }))
 }

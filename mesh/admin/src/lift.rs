@@ -12,7 +12,6 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::{clock, equal_proposal, names, subject};
 use crate::text::format::count;
-use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::words::{state_word, subject_words};
 pub(crate) use by_author::remaining;
@@ -20,14 +19,11 @@ pub use by_author::{by_author, refusals};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, Ending, KeyState, Subject, VersionEnd};
+use keymesh_wire::body::{Body, Ending, KeyState, Subject};
 use keymesh_wire::ids::{KeyId, StatementId, VersionId};
 use keymesh_wire::limits::LIFT_TARGETS;
-use keymesh_wire::time::WallTime;
 use serde_json::json;
 use std::collections::BTreeSet;
-
-const RESCUE: &str = "recovery holders can still get it from an earlier backup, with `keymesh-rescue`";
 
 /// Lifts these statements, together with the other changes.
 pub(crate) fn statements(
@@ -196,11 +192,18 @@ pub fn destruction(env: &Env, text: &str) -> Result<Plan, AdminError> {
     let id = names::key(tenant, text)?;
     let (key, now) = (tenant.keys.get(&id), clock::now(env)?);
     if let Some(erased) = key.and_then(|key| key.erase_after).filter(|after| !tenant.can_cancel_erasure(*after, now)) {
-        return Err(too_late(text, erased));
+        return Err(too_late(format!(
+            "the destruction of key {text} is final, with its erasure after {}",
+            moment(erased)
+        )));
     }
     let mut statements = statements_of_key(&changes, id, KeyState::Destroyed);
     statements.extend(open_ends(&changes, id));
     if statements.is_empty() {
+        let mut versions = key.iter().flat_map(|key| &key.versions);
+        if let Some(ended) = versions.rfind(|version| version.ending == Some(Ending::Final)) {
+            return Err(too_late(format!("version {} of key {text} has ended", ended.wrapped.version)));
+        }
         let error = AdminError::usage(format!("there is no proposal to destroy key {text}"));
         return Err(match key.is_some_and(|key| key.state == KeyState::Suspended) {
             true => error.hint(format!("the key is suspended; to use it again: keymesh key resume {text}")),
@@ -222,32 +225,9 @@ fn open_ends(changes: &ChangeSet, id: KeyId) -> Vec<StatementId> {
     ends.map(|statement| statement.id()).filter(|id| status_of(document, id) != StatementStatus::Void).collect()
 }
 
-/// Returns an error if a lift names the destruction of a key that it can no longer save.
-pub(crate) fn ensure_in_time(document: &Document, lift: &Body, now: WallTime) -> Result<(), AdminError> {
-    let (Body::Lift(targets), Some(tenant)) = (lift, document.tenant()) else { return Ok(()) };
-    let orders = targets.iter().filter_map(|target| document.graph().get(target)?.body());
-    for (order, (id, key)) in orders.filter_map(|order| Some((order, tenant.keys.get_key_value(&order.erased_key()?)?)))
-    {
-        let has_ended = |end: &VersionEnd| {
-            key.versions.iter().any(|one| (one.wrapped.version, one.ending) == (end.version, Some(Ending::Final)))
-        };
-        match (order, key.erase_after) {
-            (Body::EndVersion(end), _) if has_ended(end) => {
-                let what = format!("too late: version {} of key {} has ended", end.version, key_path(tenant, id));
-                return Err(AdminError::usage(what).hint(RESCUE));
-            }
-            (_, Some(after)) if !tenant.can_cancel_erasure(after, now) => {
-                return Err(too_late(&key_path(tenant, id), after));
-            }
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-fn too_late(name: &str, erased: WallTime) -> AdminError {
-    let what = format!("too late: the destruction of key {name} is final, with its erasure after {}", moment(erased));
-    AdminError::usage(what).hint(RESCUE)
+fn too_late(what: String) -> AdminError {
+    AdminError::usage(format!("too late: {what}"))
+        .hint("recovery holders can still get it from an earlier backup, with `keymesh-rescue`")
 }
 
 #[cfg(test)]

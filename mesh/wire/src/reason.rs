@@ -296,7 +296,8 @@ reasons! {
         "check the key's name and version in the machine's configuration";
     NoVersion = "no-version":
         "this version of the key does not exist",
-        "check the key's name and version in the machine's configuration";
+        "check the key's name and version in the machine's configuration; if `keymesh key show KEY` calls the version destroyed, only \
+        `keymesh-rescue` can get it, from an earlier backup";
     KeySuspended = "key-suspended":
         "an admin suspended this key",
         "have admins undo that with `keymesh key resume`";

@@ -181,7 +181,16 @@ const RETIRED: Step<ReplaceRoot> = Step {
     title: "Both admins retire the old root, and its custodians announce when they erase their shares",
     run: |scenario, report| {
         scenario.agree(&["root", "replace", "--retire", "--end-old-versions"])?;
-        let took = scenario.wait_for("progress", &"erasing".into())?;
+        // The load still asks for the old version.
+        scenario.mesh.net.wait("a saved version", TIMEOUT, || {
+            let progress = scenario.progress()?;
+            Ok(if progress["older_versions_of"][0]["wanted"].is_null() { Err(progress.to_string()) } else { Ok(()) })
+        })?;
+        let progress = scenario.progress()?;
+        promised!(progress["progress"] == "moving", "a version in use does not keep its root: {progress}");
+        let version = progress["older_versions_of"][0]["wanted"][0]["version"].as_str().unwrap_or_default();
+        scenario.agree(&["key", "destroy", "payments/vault/web", "--key-version", version])?;
+        let took = scenario.wait_for("ends_older_versions", &true.into())?;
         let progress = scenario.progress()?;
         promised!(!progress["erase_after"].is_null(), "no time is announced for the erasure: {progress}");
         let left = progress["shares_left_at"].as_array().map_or(0, Vec::len);

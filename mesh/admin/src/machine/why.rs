@@ -223,7 +223,7 @@ fn explained(
     let is_confidential = machine.holders.iter().any(|holder| holder.facts.confidential_kind().is_some());
     let cause = last.and_then(AuditRecord::cause).filter(|cause| depends_on_request(*cause, is_confidential));
     if let Some(cause) = cause.filter(|_| explanation.is_permitted()) {
-        let ended = if cause == Reason::NoVersion { ", or admins ended it with --end-old-versions" } else { "" };
+        let ended = if cause == Reason::NoVersion { ", or admins have ended it" } else { "" };
         let why = format!("its last request was refused, and the next one may be, too: {}{ended}", cause.problem());
         explanation.add_obstacle("depends", vec![why], vec![cause.remedy().to_owned()]);
     }

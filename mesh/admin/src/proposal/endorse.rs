@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::proposal::GatheredDetails;
-use keymesh_advisor::proposal::fate::{Closed, Fate, Fates, Outdated, contradicts};
+use keymesh_advisor::proposal::fate::{Closed, Fate, Fates, Outdated, contradicts, is_too_late};
 use keymesh_advisor::proposal::summary::describe;
 use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::Document;
@@ -12,6 +12,7 @@ use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, EvidenceKind};
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::WallTime;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -102,7 +103,7 @@ fn endorse_in_documents(
         for (target, _) in mine.iter() {
             // The earlier endorsements of this command count, too.
             if let Some((proposal, outdated)) =
-                changes.held.find(target).zip(why_refused(&changes.held.document, target))
+                changes.held.find(target).zip(why_refused(&changes.held.document, target, env.now()))
             {
                 refusals.insert(
                     *target,
@@ -114,7 +115,6 @@ fn endorse_in_documents(
             ensure_not_abandoned(&changes.held.document, target)?;
             let body = changes.held.find(target).and_then(CheckedStatement::body);
             if let Some(body) = body {
-                lift::ensure_in_time(&changes.held.document, body, env.now())?;
                 level_gate::ensure_stoppable(&changes.held.document, target, body)?;
             }
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
@@ -158,7 +158,9 @@ fn endorse_in_documents(
             for (id, _) in &mine {
                 if premature.contains(id) {
                     // An earlier replacement of this command was not endorsed yet when the plan was made.
-                    if let Some((proposal, outdated)) = sent.held.find(id).zip(why_refused(&sent.held.document, id)) {
+                    if let Some((proposal, outdated)) =
+                        sent.held.find(id).zip(why_refused(&sent.held.document, id, env.now()))
+                    {
                         let error = refusal(proposal, outdated, sent.held.document.tenant().map(|tenant| &tenant.name));
                         report.notes.push(format!("WARNING: {error}"));
                         report.refused.push(*id);
@@ -275,9 +277,11 @@ fn restores_admin(body: &Body) -> bool {
 }
 
 /// Returns the reason not to endorse a proposal. Of the decisions in effect, only a reshare that lost its epoch has one.
-fn why_refused(document: &Document, id: &StatementId) -> Option<Outdated> {
+fn why_refused(document: &Document, id: &StatementId, now: WallTime) -> Option<Outdated> {
     match (Fate::of(document, id), document.graph().get(id)?.body()?) {
         (Fate::Overridden, Body::ReshareRoot(_)) => Some(Outdated::Overtaken),
+        // Below level 7, that depends on the clock.
+        (Fate::Lacks { .. }, lift) if is_too_late(document, lift, now) => Some(Outdated::TooLate),
         (fate, _) => fate.outdated(),
     }
 }
@@ -288,7 +292,7 @@ pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated, tenant: O
     let (id, body) = (short(&proposal.id()), proposal.body());
     let what = format!("{id} was not endorsed: it {outdated}");
     let again = match body {
-        _ if matches!(outdated, Outdated::Fulfilled { .. } | Outdated::NoClient) => String::new(),
+        _ if matches!(outdated, Outdated::Fulfilled { .. } | Outdated::NoClient | Outdated::TooLate) => String::new(),
         body => format!(
             ", and repeats {} if that is still wanted",
             body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}{option}`"))
@@ -605,7 +609,7 @@ mod tests {
         tenant.sign("bob", &Body::Endorse(removal));
         tenant.make_block();
         let fresh = tenant.sign("ann", &addition);
-        assert_eq!([stale, fresh].map(|id| why_refused(&tenant.document, &id).is_none()), [false, true]);
+        assert_eq!([stale, fresh].map(|id| why_refused(&tenant.document, &id, WallTime(0)).is_none()), [false, true]);
         let warnings = warnings(&tenant, &fresh);
         assert!(
             matches!(&warnings[..], [Warning::SignatureRevives { proposal, .. }] if *proposal == revenge),
@@ -626,7 +630,7 @@ mod tests {
         let restore = tenant.sign("ann", &Body::Restore(Restore { block, nodes, heads: None }));
         tenant.sign("bob", &Body::Endorse(restore));
         let fresh = tenant.sign("ann", &destruction);
-        assert_eq!([stale, fresh].map(|id| why_refused(&tenant.document, &id).is_some()), [true, false]);
+        assert_eq!([stale, fresh].map(|id| why_refused(&tenant.document, &id, WallTime(0)).is_some()), [true, false]);
     }
 
     #[test]

@@ -102,6 +102,9 @@ pub struct VersionReport {
     pub generation: u32,
     pub opened: Option<StatementId>,
     pub state: &'static str,
+    /// The earliest time of its end, while admins can still cancel that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ends_after: Option<WallTime>,
     pub ciphertext: BlobHash,
     pub time: WallTime,
     /// Absent if the command line generated the key material.
@@ -158,6 +161,7 @@ impl KeyReport {
             generation: version.wrapped.generation,
             opened: version.wrapped.opened,
             state: version_state(key, version),
+            ends_after: if let Some(Ending::After(after)) = version.ending { Some(after) } else { None },
             ciphertext: version.wrapped.ciphertext,
             time: version.time,
             origin: version.wrapped.origin,
@@ -258,6 +262,9 @@ impl Render for KeyReport {
         lines.extend(self.erase_after.map(|after| format!("  {}", erasure_words(after))));
         lines.extend(self.erasure.iter().map(|erasure| format!("  {}", erasure.describe())));
         let ids = view.ids(self.versions.iter().map(|version| version.version));
+        lines.extend(self.versions.iter().filter_map(|one| {
+            Some(format!("  version {} ends after {}", ids.show(&one.version), moment(one.ends_after?)))
+        }));
         let mut table = Table::new(["VERSION", "STATE", "GENERATION", "MADE", "BY"]);
         for version in &self.versions {
             let generation = cell((version.generation > 0).then_some(version.generation));
@@ -316,6 +323,7 @@ mod tests {
 
     fn key() -> KeyReport {
         let version = |number: u8, state, time| VersionReport {
+            ends_after: None,
             version: VersionId::from_bytes([number; 16]),
             generation: u32::from(number),
             opened: (number > 1).then(|| StatementId::from_bytes([number; 32])),

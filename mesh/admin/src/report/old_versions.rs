@@ -23,7 +23,7 @@ pub struct OldVersions {
     pub keys: Vec<String>,
     /// The keyring's clients of gateways.
     pub clients: Vec<String>,
-    /// The number of their versions that will end unless a machine asks for them.
+    /// The number of their versions that admins have decided to end.
     pub ending: usize,
     /// The number of their versions that admins have not decided to end.
     pub kept: usize,
@@ -44,7 +44,7 @@ impl WantedVersion {
     pub(crate) fn describe(&self) -> String {
         let Self { key, version } = self;
         format!(
-            "a machine has asked for version {version} of {key}, so it stays; once nothing needs it: keymesh key destroy {key} \
+            "version {version} of {key} stays, because a machine may need it; once nothing needs it: keymesh key destroy {key} \
              --key-version {version}"
         )
     }

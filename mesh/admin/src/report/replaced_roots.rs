@@ -250,9 +250,18 @@ impl ReplacedRoot {
             let fate = if self.ends_older_versions { "END with it" } else { "keep it in use" };
             steps.push(format!("only {old} opens {versions} in quorum keyrings, which {fate}:"));
             steps.extend(self.older_versions_of.iter().map(|keys| format!("  {}", keys.describe())));
+            let sum = |number: fn(&OldVersions) -> usize| self.older_versions_of.iter().map(number).sum::<usize>();
+            let ending = sum(|keys| keys.ending);
+            if ending > 0 {
+                steps.push(format!(
+                    "admins have decided to END {}; `keymesh key show KEY` says when, and \
+                     `keymesh key destroy KEY --cancel` keeps them",
+                    count(ending, "version")
+                ));
+            }
             let wanted = self.older_versions_of.iter().flat_map(|keys| &keys.wanted);
             steps.extend(wanted.take(MAX_NAMED).map(WantedVersion::describe));
-            if !self.ends_older_versions {
+            if !self.ends_older_versions && sum(|keys| keys.kept) > 0 {
                 steps.push(format!(
                     "keymesh cannot see whether such data exists. Keep {old}, unless its owners confirm that they need none \
                      of it; --end-old-versions destroys it"

@@ -11,11 +11,11 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, Loan, OwnerChange, Role, Scope, Target};
+use keymesh_wire::body::{Body, Ending, Loan, OwnerChange, Role, Scope, Target, VersionEnd};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::{EndorsementRule, Order};
 use keymesh_wire::statement::CheckedStatement;
-use keymesh_wire::time::Millis;
+use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 pub use self::in_effect::{contradicts, holds};
@@ -68,6 +68,8 @@ pub enum Outdated {
     },
     /// It gives a gateway a role for a registration that can no longer act.
     NoClient,
+    /// It cancels an erasure that is final.
+    TooLate,
     Expired,
 }
 
@@ -205,6 +207,9 @@ impl<'d> Fates<'d> {
         }
         if self.has_expired(index) && body.waits_for_block() {
             return Some(Outdated::Expired);
+        }
+        if self.document.tenant().is_some_and(|tenant| is_too_late(self.document, body, tenant.last_block)) {
+            return Some(Outdated::TooLate);
         }
         if self.has_lost_its_clients(index) {
             return Some(Outdated::NoClient);
@@ -452,6 +457,19 @@ fn new_root(decision: &Body) -> Option<StatementId> {
         Body::ReplaceRoot(new) => Some(new.by.into()),
         _ => None,
     }
+}
+
+/// Returns true if a lift names only erasures that nothing stops any more.
+pub fn is_too_late(document: &Document, lift: &Body, now: WallTime) -> bool {
+    let (Body::Lift(targets), Some(tenant)) = (lift, document.tenant()) else { return false };
+    let is_final = |target: &StatementId| {
+        let order = document.graph().get(target)?.body()?;
+        let key = tenant.key(&order.erased_key()?)?;
+        let ending = |end: &VersionEnd| key.versions.iter().find(|one| one.wrapped.version == end.version)?.ending;
+        let has_ended = matches!(order, Body::EndVersion(end) if ending(end) == Some(Ending::Final));
+        Some(has_ended || key.erase_after.is_some_and(|after| !tenant.can_cancel_erasure(after, now)))
+    };
+    targets.iter().all(|target| is_final(target) == Some(true))
 }
 
 /// Returns true for denials, removals, declared losses and the parts of a restore. A thief must not block them by changing their objects.

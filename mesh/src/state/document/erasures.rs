@@ -11,6 +11,15 @@ use crate::state::authority::Rule;
 use crate::state::graph::Index;
 
 impl Document {
+    /// Returns true if a destruction is in effect, and nothing has cancelled or interrupted it.
+    pub fn is_active_destruction(&self, id: &StatementId) -> bool {
+        let is_lift = |index: Index| matches!(self.graph.entries()[index].statement.body(), Some(Body::Lift(_)));
+        let mut lifts = self.fold_cache.lifts_of(id).filter(|index| is_lift(*index));
+        self.is_in_effect(id)
+            && !self.is_interrupted_destruction(id)
+            && !lifts.any(|lift| self.authority().is_effective(lift))
+    }
+
     /// Returns the time from which on a block is needed although no statement waits: a right ends, or an erasure advances.
     pub(crate) fn next_timed_block(&self) -> Option<WallTime> {
         let erasure = self.tenant().and_then(|tenant| tenant.next_erasure_block());

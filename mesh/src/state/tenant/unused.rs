@@ -94,8 +94,8 @@ pub(super) fn has_stopped(
 
 /// Returns the statements that contradict an erasure, or `None` if it is not for lack of use. Only those that `counts` selects matter.
 ///
-/// They are the nodes' reports, and for a key the assignments and loans that were not in effect before the destruction. A proposal is
-/// enough, even a withdrawn one, because a destruction that has stopped must not continue after its deadline.
+/// They are the nodes' reports, and the assignments and loans of its key that were not in effect before the order. A proposal is
+/// enough, even a withdrawn one, because an erasure that has stopped must not continue after its deadline.
 pub(super) fn signs_of_need(
     graph: &Graph,
     authority: &Authority<'_>,
@@ -118,7 +118,7 @@ pub(super) fn signs_of_need(
     }
     let mut signs: Vec<Index> = said.into_iter().collect();
     signs.retain(|index| matches!(statement(*index).body(), Some(Body::ReportNeed(_))));
-    if let Some(key) = body.erased_key().filter(|_| is_destruction && body.is_for_lack_of_use()) {
+    if let Some(key) = body.erased_key().filter(|_| body.is_for_lack_of_use()) {
         let is_newer = |index: Index| {
             !graph.precedes(index, order)
                 || authority.block_of_effect(index).is_some_and(|block| {
@@ -143,6 +143,14 @@ impl Key {
     /// Returns the ends of versions that a report of need would stop.
     pub fn unopposed_ends(&self) -> &[(VersionId, StatementId)] {
         self.tenure.as_deref().map_or(&[], |tenure| &tenure.destructions.unopposed_ends)
+    }
+
+    /// Returns the versions that could end although a machine uses them, if it says that it uses `named`. If it names none of this
+    /// key, it may use any.
+    pub fn ending_versions_among(&self, named: &[VersionId]) -> Vec<VersionId> {
+        let names_one = || self.versions.iter().any(|version| named.contains(&version.wrapped.version));
+        let ending = self.unopposed_ends().iter().map(|(version, _)| *version);
+        ending.filter(|version| named.contains(version) || !names_one()).collect()
     }
 
     /// Returns true if a report of need would stop this destruction or end of a version.

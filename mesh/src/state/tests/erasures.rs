@@ -301,7 +301,9 @@ fn a_request_saves_its_version_until_admins_end_that_by_name() {
     tenant.replace_root();
     tenant.retire(false);
     let [wanted, _] = ["db", "second"].map(|word| tenant.end(word, true));
-    assert!(tenant.state().keys[&tenant.key].is_unopposed(&wanted));
+    let [first, third, other] = ["db", "third", "other"].map(|word| version(word).version);
+    let used = [[first], [third], [other]].map(|named| tenant.state().keys[&tenant.key].ending_versions_among(&named));
+    assert_eq!((&used[0][..], used[1].len(), used[2].len()), (&[first][..], 0, 2));
     tenant.block_after(DESTROY_DELAY);
     assert_eq!(tenant.ended(), (vec![false; 3], true));
     tenant.builder.sign("n5", &Body::ReportNeed(wanted));
@@ -311,6 +313,18 @@ fn a_request_saves_its_version_until_admins_end_that_by_name() {
     tenant.builder.sign("n5", &Body::ReportNeed(by_name));
     tenant.finish_erasures();
     assert_eq!(tenant.ended(), (vec![true, true, false], false));
+}
+
+#[test]
+fn a_newer_assignment_saves_the_versions_of_its_key() {
+    let mut tenant = Tenant::at(7);
+    tenant.replace_root();
+    tenant.retire(false);
+    tenant.end("db", true);
+    tenant.end("second", false);
+    tenant.decide(&tenant.assignment());
+    tenant.finish_erasures();
+    assert_eq!(tenant.ended(), (vec![false, true, false], true));
 }
 
 #[test]

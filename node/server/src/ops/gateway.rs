@@ -55,7 +55,12 @@ impl Node {
             Decided::gateway(memory, &view, &request, hybrid.as_ref(), asked.remembered.clone(), clock::now());
         let mut record = decided.record().clone();
         let own = match intake(decided.refusal(), &record, &self.me, without) {
-            Intake::Collect { contributes } => contributes.then_some(decided),
+            Intake::Collect { contributes: true } => Some(decided),
+            // The custodians may all be down, but the request still shows what the machine needs.
+            Intake::Collect { contributes: false } => {
+                self.observe_use(&record).await;
+                None
+            }
             Intake::Fail(error) => {
                 self.observe_wrong_clock(&record, allowance).await;
                 return Err(error);

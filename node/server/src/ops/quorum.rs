@@ -94,7 +94,12 @@ impl Node {
         let is_approved = record.approvals.is_some();
         let is_not_ready = decided.refusal() == Some(RefusalCode::NotReady);
         let own = match intake(decided.refusal(), &record, &self.me, without) {
-            Intake::Collect { contributes } => contributes.then_some(decided),
+            Intake::Collect { contributes: true } => Some(decided),
+            // The custodians may all be down, but the request still shows what the machine needs.
+            Intake::Collect { contributes: false } => {
+                self.observe_use(&record).await;
+                None
+            }
             Intake::Fail(error) => {
                 self.observe_wrong_clock(&record, allowance).await;
                 return Err(error);

@@ -49,9 +49,8 @@ impl Node {
             let now = clock::now();
             let (status, record) = access_status(&view, &caller.request_for(*key, request), now);
             self.observe_use(&record).await;
-            let ending = tenant.keys.get(key).map(|key| key.unopposed_ends()).unwrap_or_default();
-            for (version, _) in ending.iter().filter(|(version, _)| versions.contains(version)) {
-                self.observe_use(&AuditRecord { version: Some(*version), ..record.clone() }).await;
+            for version in tenant.keys.get(key).map(|key| key.ending_versions_among(versions)).unwrap_or_default() {
+                self.observe_use(&AuditRecord { version: Some(version), ..record.clone() }).await;
             }
             let (status, end) = match status {
                 AccessStatus::Holds(_) => (status, None),

@@ -84,7 +84,7 @@ impl Reading<'_, '_> {
             })
         };
         match self.log.body(order) {
-            Some(Body::EndVersion(end)) => end.is_unused && is_reported(),
+            Some(Body::EndVersion(end)) => end.is_unused && (is_reported() || is_given(end.key)),
             Some(Body::SetKeyState(change)) if change.is_unused => is_reported() || is_given(change.key),
             _ => {
                 self.counting("declare-unused").iter().any(|place| declares(place) && is_in_time(place))

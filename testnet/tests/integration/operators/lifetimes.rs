@@ -4,8 +4,9 @@ use std::fs;
 use std::time::Duration;
 
 use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::clock;
 use keymesh_testnet::ready_mesh::ReadyMesh;
-use keymesh_testnet::testnet::TIMEOUT;
+use keymesh_testnet::testnet::{TIMEOUT, Testnet};
 use keymesh_testnet::tool::Tool;
 
 use super::people::{json, person, run};
@@ -17,11 +18,11 @@ const OWN: &str = "payments/disks/own";
 
 #[test]
 fn keys_are_imported_rotated_by_age_expired_and_verifiably_destroyed() {
-    let mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
+    let mut mesh = ReadyMesh::small(Binaries::build().expect("the programs build")).expect("a mesh");
     an_imported_key_is_released_unchanged(&mesh);
     old_keys_are_reported_and_rotated(&mesh);
     an_expired_key_is_refused_until_its_end_is_removed(&mesh);
-    every_node_confirms_that_it_erased_a_destroyed_key(&mesh);
+    every_node_confirms_that_it_erased_a_destroyed_key(&mut mesh);
 }
 
 fn admin(mesh: &ReadyMesh) -> Tool {
@@ -107,32 +108,25 @@ fn an_expired_key_is_refused_until_its_end_is_removed(mesh: &ReadyMesh) {
     wait.expect("a release");
 }
 
-fn every_node_confirms_that_it_erased_a_destroyed_key(mesh: &ReadyMesh) {
-    let (net, admin) = (&mesh.net, admin(mesh));
+fn every_node_confirms_that_it_erased_a_destroyed_key(mesh: &mut ReadyMesh) {
+    let admin = admin(mesh);
     run(&admin, &["key", "destroy", OWN, "--yes"], 0);
     wait_for(mesh, TIMEOUT, &["key", "destroy", OWN, "--status"], "no node has confirmed the erasure yet");
-    net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know");
-    let move_clocks = |from: u64, to: u64| {
+    let move_clocks = |net: &mut Testnet, hours: u64| {
+        net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know");
         net.stop(&net.all(), TIMEOUT);
-        for node in &net.nodes {
-            let config = node.dir.join("node.toml");
-            let text = fs::read_to_string(&config).expect("a configuration");
-            let [before, after] = [from, to].map(|hours| format!("clock_offset_ms = {}", hours * 3_600_000));
-            assert!(text.contains(&before));
-            fs::write(&config, text.replace(&before, &after)).expect("written");
-        }
+        net.use_variables(clock::ahead(Duration::from_hours(hours)).expect("faketime"));
         net.start(&net.all()).expect("started later");
     };
-    let erase_after = || run(&admin, &["--json", "key", "show", OWN], 0);
+    let erase_after = || admin.json(["--json", "key", "show", OWN]).expect("it is shown").value["erase_after"].as_u64();
     let planned = erase_after();
     // The outage outlasts the deadline, so the first block after it postpones the erasure.
-    move_clocks(0, 48);
-    let is_announced = || Ok(if erase_after() == planned { Err(planned.clone()) } else { Ok(()) });
-    net.wait("the announcement", TIMEOUT, is_announced).expect("a block");
-    net.wait_equal(&net.all(), TIMEOUT).expect("all nodes know");
-    move_clocks(48, 49);
+    move_clocks(&mut mesh.net, 48);
+    let is_announced = || Ok(if erase_after() > planned { Ok(()) } else { Err(format!("{planned:?}")) });
+    mesh.net.wait("the announcement", TIMEOUT, is_announced).expect("a block");
+    move_clocks(&mut mesh.net, 49);
     wait_for(mesh, CONFIRMATION, &["key", "destroy", OWN, "--status"], "erased by all nodes: n1, n2 and n3");
-    let report = net.dir.join("destroyed.html");
+    let report = mesh.net.dir.join("destroyed.html");
     let text = run(&admin, &["report", "destroyed", "--html", &report.display().to_string()], 0);
     assert!(text.contains(OWN) && text.contains("backups"), "{text}");
     assert!(fs::read_to_string(&report).expect("a page").contains(OWN));

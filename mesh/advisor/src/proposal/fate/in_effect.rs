@@ -2,7 +2,7 @@
 
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_wire::body::{Body, Ending, Forgetting, ReplacedAgents};
+use keymesh_wire::body::{Body, Ending, Forgetting, KeyState, ReplacedAgents};
 use keymesh_wire::ids::{BlobHash, PrincipalId};
 use keymesh_wire::statement::CheckedStatement;
 
@@ -76,6 +76,7 @@ pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
         }
         (Body::SetKeyState(change), _, Some(tenant)) => {
             tenant.keys.get(&change.key).is_some_and(|key| key.state == change.state)
+                && (change.state != KeyState::Destroyed || document.is_active_destruction(&statement.id()))
         }
         (Body::EndVersion(end), _, Some(tenant)) => tenant.keys.get(&end.key).is_some_and(|key| {
             let version = key.versions.iter().find(|version| version.wrapped.version == end.version);

@@ -24,6 +24,9 @@ impl fmt::Display for Outdated {
             Self::Overtaken => f.write_str("would move no share, because another change of its root came first"),
             Self::Fulfilled { by } => write!(f, "is no longer needed, because change {} has done the same", short(by)),
             Self::NoClient => f.write_str("is no longer needed, because no client would use this role of a gateway"),
+            Self::TooLate => {
+                f.write_str("comes too late, because the erasure is final; only `keymesh-rescue` can still get the key")
+            }
             Self::Expired => f.write_str(EXPIRED),
         }
     }
