@@ -189,7 +189,9 @@ const RETIRED: Step<ReplaceRoot> = Step {
         let progress = scenario.progress()?;
         promised!(progress["progress"] == "moving", "a version in use does not keep its root: {progress}");
         let version = progress["older_versions_of"][0]["wanted"][0]["version"].as_str().unwrap_or_default();
-        scenario.agree(&["key", "destroy", "payments/vault/web", "--key-version", version])?;
+        // The advice shows only the start of the id.
+        let start = version.get(..12).unwrap_or(version);
+        scenario.agree(&["key", "destroy", "payments/vault/web", "--key-version", start])?;
         let took = scenario.wait_for("ends_older_versions", &true.into())?;
         let progress = scenario.progress()?;
         promised!(!progress["erase_after"].is_null(), "no time is announced for the erasure: {progress}");

@@ -2,7 +2,6 @@
 
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, VersionEnd};
-use keymesh_wire::ids::VersionId;
 use serde_json::json;
 
 use crate::error::AdminError;
@@ -14,18 +13,27 @@ use crate::session::env::Env;
 use crate::session::{level_gate, names};
 use crate::text::names::key_path;
 
-/// Proposes to end an older version under a replaced root. No request stops that.
-pub fn end_version(env: &Env, text: &str, version: VersionId) -> Result<Plan, AdminError> {
+/// Proposes to end an older version under a replaced root, given by a unique prefix of its id. No request stops that.
+pub fn end_version(env: &Env, text: &str, prefix: &str) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
     level_gate::ensure_rule(tenant, Rule::BLOCKS_DECIDE_ERASURES)?;
     let id = names::key(tenant, text)?;
     let (path, key) = (key_path(tenant, &id), tenant.keys.get(&id));
-    let found = key.and_then(|key| Some((key, key.versions.iter().find(|one| one.wrapped.version == version)?)));
-    let Some((key, found)) = found else {
-        let error = AdminError::not_found("version", version.to_string(), format!("key {path}"));
-        return Err(error.hint(format!("`keymesh key show {path}` lists them")));
+    let versions = key.into_iter().flat_map(|key| key.versions.iter().map(move |one| (key, one)));
+    let named = versions.filter(|(_, one)| names::is_id_prefix(&one.wrapped.version.to_string(), "ver_", prefix));
+    let (key, found) = match Vec::from_iter(named)[..] {
+        [only] => only,
+        [] => {
+            let error = AdminError::not_found("version", prefix, format!("key {path}"));
+            return Err(error.hint(format!("`keymesh key show {path}` lists them")));
+        }
+        ref several => {
+            let ids = several.iter().map(|(_, one)| one.wrapped.version.to_string()).collect();
+            return Err(AdminError::ambiguous("version", prefix, ids));
+        }
     };
+    let version = found.wrapped.version;
     if key.newest() == Some(found) {
         let what = format!("{version} is the newest version of key {path}");
         return Err(AdminError::usage(what).hint("rotate the key first, or destroy all of it"));

@@ -67,7 +67,7 @@ pub(crate) struct Touched {
     pub writes: Vec<Object>,
     /// If another decision writes one of these, the order of the two matters.
     pub relies_on: Vec<Object>,
-    /// True if it cannot correct a decision that still waits. It is then outdated when that one takes effect, whoever wrote it.
+    /// True if it cannot correct a decision that still waits. It is then outdated when that one takes effect, regardless of its author.
     pub needs_settled_state: bool,
 }
 

@@ -17,7 +17,6 @@ use keymesh_admin::session::sealing::{KeyBytes, Material};
 use keymesh_admin::text::time::parse_age;
 use keymesh_admin::{key, lift};
 use keymesh_wire::body::KeyState;
-use keymesh_wire::ids::VersionId;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -139,7 +138,7 @@ Examples:
   keymesh key destroy payments/volumes/web-1 --as ann.key --yes     # do not ask
   keymesh key destroy payments/volumes/web-1 --as ann.key --cancel  # until its erasure is final
   keymesh key destroy payments/volumes/web-1 --status               # the nodes that have erased it
-  keymesh key destroy payments/volumes/web-1 --key-version ver_…    # one that keeps a replaced root in use
+  keymesh key destroy payments/volumes/web-1 --key-version ver_5b1e07c9  # one that keeps a replaced root in use
   keymesh key destroy --orphaned 90d --dry-run                      # the keys of machines that are gone
   keymesh key destroy --deleted 7d --as ann.key                     # those that clients deleted a week ago or earlier
 
@@ -151,7 +150,7 @@ with the key is lost. An outage delays that.")]
         key: Option<String>,
         /// End only this older version, which keeps a replaced root in use
         #[arg(long, value_name = "VERSION", requires = "key", conflicts_with_all = ["cancel", "status"])]
-        key_version: Option<VersionId>,
+        key_version: Option<String>,
         /// Destroy the keys whose owners have been ended or revoked for this long, and that no other machine ever received
         #[arg(long, value_name = "TIME", value_parser = parse_age, conflicts_with_all = ["key", "cancel", "status"])]
         orphaned: Option<Millis>,
@@ -330,7 +329,7 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
         Command::Resume(target) => apply(env, lift::key(env, &target.key)?),
         Command::Destroy { key: Some(key), cancel: true, .. } => apply(env, lift::destruction(env, &key)?),
         Command::Destroy { key: Some(key), key_version: Some(version), consent, .. } => {
-            consent.apply(env, key::end_version(env, &key, version)?)
+            consent.apply(env, key::end_version(env, &key, &version)?)
         }
         Command::Destroy { key: Some(key), consent, .. } => end(Ending { key, consent }, KeyState::Destroyed),
         Command::Destroy { orphaned: Some(age), keyring, dry_run, consent, .. } => match dry_run {
