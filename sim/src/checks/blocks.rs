@@ -175,8 +175,8 @@ fn wrong_time(log: &StatementLog, before: &Settled, block: usize) -> Option<Stri
     (!is_later).then(|| "I4: time did not go on, so that no right can end".to_owned())
 }
 
-/// Returns an error if a block makes nothing final except votes, completes no waiting proposal, raises no level and ends no
-/// right.
+/// Returns an error if a block makes nothing final except votes, completes no waiting proposal, raises no level, ends no
+/// right and advances no erasure.
 fn no_reason(log: &StatementLog, (before, after): (&Settled, &Settled), block: usize) -> Option<String> {
     let (last, time) = (before.time_after(None), log.at(block).time());
     let ends = |end: WallTime| end > last && end <= time;
@@ -191,10 +191,17 @@ fn no_reason(log: &StatementLog, (before, after): (&Settled, &Settled), block: u
         Some(Body::Endorse(proposal)) => ends_signature(log.place(proposal), place),
         _ => ends_signature(Some(place), place),
     };
+    let advances = |order: &usize| {
+        let erases =
+            log.body(*order).is_some_and(|body| body.erased_key().is_some() || matches!(body, Body::RetireRoot(_)));
+        erases && before.next_step_of_erasure(*order).is_some_and(ends)
+    };
     let raises = matches!(log.body(block), Some(Body::Block(word)) if matches!(word.act, BlockMessage::Raise { .. }));
     let completed = after.effect.keys().copied().filter(|place| !before.effect.contains_key(place));
     let mut new = log.ancestors(block).places().filter(|place| !before.finals.has(*place)).chain(completed);
-    let has_reason =
-        raises || new.any(|place| !log.body(place).is_some_and(Body::is_block_vote)) || (0..log.len()).any(is_end);
+    let has_reason = raises
+        || new.any(|place| !log.body(place).is_some_and(Body::is_block_vote))
+        || (0..log.len()).any(is_end)
+        || before.effect.keys().any(advances);
     (!has_reason).then(|| "I3: the voters agreed on nothing".to_owned())
 }

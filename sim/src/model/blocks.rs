@@ -106,6 +106,14 @@ impl Settled {
         self.effect.get(&place).map(|block| self.time_after(Some(*block)))
     }
 
+    /// Returns the deadline of an erasure at level 7, or once a block has announced it, the time from which it can be final.
+    pub(crate) fn next_step_of_erasure(&self, order: usize) -> Option<WallTime> {
+        const HOUR: u64 = 3_600_000;
+        let deadline = self.took_effect(order)?.0 + 24 * HOUR;
+        let mut times = self.blocks[self.raised_to_level_7? - 1..].iter().map(|(_, time)| time.0);
+        Some(WallTime(times.find(|time| *time >= deadline).map_or(deadline, |announced| announced + HOUR)))
+    }
+
     /// Returns the members of all committees that agree on the next block.
     pub fn members(&self) -> impl Iterator<Item = &NodeId> {
         self.voters.iter().flat_map(|committee| &committee.members)

@@ -3,8 +3,8 @@
 //! Every field of the state has to be equal, unless this file names its intended difference. So a new field is compared, too.
 
 use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::tenant::Denial;
-use keymesh_wire::body::KeyState;
+use keymesh_mesh::state::tenant::{Denial, Key, KeyVersion};
+use keymesh_wire::body::{Ending, KeyState};
 use keymesh_wire::time::WallTime;
 use serde_json::{Value, json};
 
@@ -22,11 +22,19 @@ pub(super) fn compare(before: &TenantState, after: &TenantState, now: WallTime) 
     expected.forked.retain(|node| after.nodes.contains_key(node) || after.is_custodian(node));
     // The new block drops the halts that have ended.
     expected.halts.retain(|scope, halt| halt.is_active(now) || after.halts.contains_key(scope));
+    // The backup may lack that an admin ended a waiver.
+    expected.backup_waiver = None;
+    let waits_for_end = |version: &KeyVersion| matches!(version.ending, Some(Ending::After(_)));
     for (id, key) in &before.keys {
         // The backup may lack that admins cancelled a destruction. The key is then suspended, unless it had ended before.
         let is_withheld = |state: KeyState| (KeyState::Suspended..KeyState::Destroyed).contains(&state);
         if let Some(now) = after.keys.get(id).filter(|now| key.state == KeyState::Destroyed && is_withheld(now.state)) {
             expected.keys.insert(*id, now.clone());
+        } else if key.versions.iter().any(waits_for_end) {
+            // For the same reason, no version ends.
+            let mut kept = Key::clone(key);
+            kept.versions.iter_mut().filter(|version| waits_for_end(version)).for_each(|version| version.ending = None);
+            expected.keys.insert(*id, kept.into());
         }
     }
     for (id, denial) in &before.denials {
