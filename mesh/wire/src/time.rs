@@ -33,6 +33,11 @@ pub struct Now {
     pub boot: BootTime,
 }
 
+/// Time between the order of an erasure and its deadline.
+pub const DESTROY_DELAY: Millis = Millis::seconds(24 * 3600);
+/// Time that nodes get to learn of a cancellation before they erase.
+pub const ERASURE_NOTICE: Millis = Millis::seconds(3600);
+
 impl WallTime {
     /// Returns the time `span` later.
     pub fn plus(self, span: Millis) -> Self {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use keymesh_client::system::wall;
 use keymesh_wire::body::KeyState;
 use keymesh_wire::ids::{KeyId, KeyringId, RootId, VersionId};
-use keymesh_wire::time::WallTime;
+use keymesh_wire::time::{DESTROY_DELAY, WallTime};
 use tokio::sync::watch;
 
 use super::stored::Stored;
@@ -18,7 +18,7 @@ use crate::service::{Caller, ServiceError};
 
 /// Time for which a check counts. A version ends a day after the admins' decision at the earliest, and an hour is left for
 /// clocks that differ.
-pub(super) const LIFETIME: Duration = Duration::from_hours(23);
+pub(super) const LIFETIME: Duration = Duration::from_millis(DESTROY_DELAY.0).saturating_sub(Duration::from_hours(1));
 /// Time after which a request starts the next check.
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Time without a check after which requests wait for the next one.
@@ -184,7 +184,7 @@ impl Checks {
         }
     }
 
-    /// Forgets the checks that no longer count, and those of clients that are no longer registered.
+    /// Forgets expired checks, and all checks of clients that are no longer registered.
     pub fn retain(&self, is_registered: impl Fn(&KeyringId, &str) -> bool, now: Stamp) {
         self.lock().retain(|(keyring, client, _), entry| {
             let is_recent = entry.attempt.as_ref().is_some_and(|last| now.since(last.started) < STALE);

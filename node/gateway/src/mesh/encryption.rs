@@ -96,8 +96,8 @@ impl Encryption {
         }
     }
 
-    /// Notes that this gateway has added the newest version, with this value. If the key encrypts data, this version does so
-    /// from now on.
+    /// Notes that this gateway has added the newest version, with this value. If the key encrypts data, this becomes its
+    /// present version.
     ///
     /// # Errors
     /// [`ServiceError::Unavailable`].
@@ -170,7 +170,7 @@ impl Encryption {
     }
 
     /// Changes to the newest version that works; `None` if that is the present one. Does not use a version that a gateway is just
-    /// adding, because nobody could decrypt the data if the gateway withdraws it.
+    /// adding, because the data would be lost if that gateway withdrew it.
     async fn advance(
         &self,
         caller: &Caller,

@@ -295,7 +295,8 @@ impl Objects {
         version: &SurveyedVersion,
     ) -> Result<WantedVersion, ServiceError> {
         let root = self.custodians.root(&version.root.unwrap_or(keyring.first_root)).await?;
-        Ok(WantedVersion { keyring: keyring.id, key, version: version.version, root, capsule: Some(version.capsule) })
+        let (capsule, can_end) = (Some(version.capsule), root.id != keyring.root.id);
+        Ok(WantedVersion { keyring: keyring.id, key, version: version.version, root, capsule, can_end })
     }
 
     /// Reads a few objects. Waits while the custodians do not agree about them, and for about `change_timeout` while a gateway

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use keymesh_client::system::random_bytes;
 use keymesh_mesh::custody::collect::{Next, OpeningCollector};
-use keymesh_mesh::release::{CountedApprovals, ReleaseRequest, Source, approvals_needed, approvals_to_count};
+use keymesh_mesh::release::{
+    CountedApprovals, ReleaseRequest, Source, access_status, approvals_needed, approvals_to_count,
+};
 use keymesh_mesh::view::View;
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::{NodeId, RequestId, StatementId};
@@ -38,6 +40,8 @@ impl Node {
                 Ok(counted) => request.remembered.add(counted),
                 Err(error) => {
                     let now = clock::now();
+                    // No decision follows, but the request still shows which version the machine needs.
+                    self.observe_use(&access_status(view, request, now).1).await;
                     if let Some(needed) = approvals_needed(view, request, now.wall) {
                         self.waiting.note(request, needed, now);
                     }

@@ -1,23 +1,19 @@
 //! When an erasure is final, and which statements come in time to stop it (I11).
 //!
 //! Admins order an erasure: they destroy a key, end a version or retire a root. Its *deadline* is a day after the block with that
-//! order. The first block from the deadline on *announces* the erasure, and the first one at least an hour later makes it *final*.
+//! order. The first block at or after the deadline *announces* the erasure, and the first one at least an hour later makes it *final*.
 //! Cancellations and reports of need count up to and including that block. So an outage delays the erasure, and afterwards nodes have
-//! an hour to exchange what they received meanwhile.
+//! an hour to exchange the statements that they received during it.
 //!
 //! Below [`Rule::BLOCKS_DECIDE_ERASURES`](crate::state::authority::Rule), each node erases at the deadline by its own clock, so a
 //! statement has to be in a block an hour earlier. Erasures that were due at the rise keep that rule.
 
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
+pub use keymesh_wire::time::{DESTROY_DELAY, ERASURE_NOTICE};
 
 use super::Blocks;
 use crate::state::authority::Authority;
 use crate::state::graph::Index;
-
-/// Time between the order of an erasure and its deadline.
-pub const DESTROY_DELAY: Millis = Millis::seconds(24 * 3600);
-/// Time that nodes get to learn of a cancellation before they erase.
-pub const ERASURE_NOTICE: Millis = Millis::seconds(3600);
 
 /// The time of an erasure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
