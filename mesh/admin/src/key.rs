@@ -9,7 +9,7 @@ pub mod deleted;
 mod destroy_many;
 mod end_version;
 pub mod expire;
-mod left_out;
+pub(crate) mod left_out;
 pub mod max_age;
 pub mod of_clients;
 pub(crate) mod old_names;

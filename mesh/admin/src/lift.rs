@@ -25,6 +25,9 @@ use keymesh_wire::limits::LIFT_TARGETS;
 use serde_json::json;
 use std::collections::BTreeSet;
 
+/// The last way to an erased key or version.
+pub(crate) const RESCUE: &str = "recovery holders can still get it from an earlier backup, with `keymesh-rescue`";
+
 /// Lifts these statements, together with the other changes.
 pub(crate) fn statements(
     env: &Env,
@@ -226,8 +229,7 @@ fn open_ends(changes: &ChangeSet, id: KeyId) -> Vec<StatementId> {
 }
 
 fn too_late(what: String) -> AdminError {
-    AdminError::usage(format!("too late: {what}"))
-        .hint("recovery holders can still get it from an earlier backup, with `keymesh-rescue`")
+    AdminError::usage(format!("too late: {what}")).hint(RESCUE)
 }
 
 #[cfg(test)]

@@ -8,10 +8,12 @@ use std::collections::BTreeSet;
 
 use keymesh_advisor::conditions::Condition;
 use keymesh_advisor::conditions::list::UNFORMATTED_DISKS;
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::body::Ending;
+use keymesh_wire::ids::{KeyId, NodeId, VersionId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
@@ -21,7 +23,6 @@ pub(crate) use self::obstacle::remedy;
 use self::pending::PendingChange;
 use self::service::{Outage, Service};
 use super::permits;
-use crate::disk;
 use crate::error::AdminError;
 use crate::fleet::why::{Refusal, is_for_revocation, unresolved};
 use crate::policy::explain::{self, AccessExplanation, NoRefusal};
@@ -36,9 +37,11 @@ use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::session::subject::{self, Spelling};
 use crate::text::Render;
 use crate::text::format::{list_words, printable};
+use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::text::one_of::OneOf;
 use crate::text::view::View;
+use crate::{disk, lift};
 
 /// The time for which refusals are searched.
 pub(crate) const PERIOD: Millis = Millis::seconds(86_400);
@@ -223,9 +226,17 @@ fn explained(
     let is_confidential = machine.holders.iter().any(|holder| holder.facts.confidential_kind().is_some());
     let cause = last.and_then(AuditRecord::cause).filter(|cause| depends_on_request(*cause, is_confidential));
     if let Some(cause) = cause.filter(|_| explanation.is_permitted()) {
-        let ended = if cause == Reason::NoVersion { ", or admins have ended it" } else { "" };
-        let why = format!("its last request was refused, and the next one may be, too: {}{ended}", cause.problem());
-        explanation.add_obstacle("depends", vec![why], vec![cause.remedy().to_owned()]);
+        let asked = last.and_then(|last| last.version).filter(|_| cause == Reason::NoVersion);
+        match asked.filter(|version| has_ended(part.tenant(), &explanation.key(), version)) {
+            Some(version) => {
+                let why = format!("it asks for version {}, which admins have ended", short(&version));
+                explanation.add_obstacle("no-version", vec![why], vec![lift::RESCUE.to_owned()]);
+            }
+            None => {
+                let why = format!("its last request was refused, and the next one may be, too: {}", cause.problem());
+                explanation.add_obstacle("depends", vec![why], vec![cause.remedy().to_owned()]);
+            }
+        }
     }
     // A volume keeps its version of the key.
     let version = last.filter(|last| last.receipt.is_some()).and_then(|last| last.version);
@@ -241,6 +252,11 @@ fn explained(
         .filter(|_| has_ticket)
         .map(|key| format!("keymesh machine add {} --key {}", machine.instance, key_path(tenant, &key)));
     Ok(Explained { decision, command })
+}
+
+fn has_ended(tenant: &PartialState, key: &KeyId, version: &VersionId) -> bool {
+    let mut versions = tenant.loaded_keys().get(key).into_iter().flat_map(|key| &key.versions);
+    versions.any(|one| one.wrapped.version == *version && one.ending == Some(Ending::Final))
 }
 
 /// Adds who decides about the machine's request for the key of a disk.

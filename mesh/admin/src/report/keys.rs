@@ -47,7 +47,7 @@ pub struct KeyReport {
     pub versions: Vec<VersionReport>,
     /// True if another key of its keyring has one of its names.
     pub ambiguous: bool,
-    /// The time when its ciphertexts are erased, if it is being destroyed.
+    /// The earliest time at which its ciphertexts are erased, if it is being destroyed.
     pub erase_after: Option<WallTime>,
     /// The reasons for a rotation, if it is due.
     pub rotate_due: Option<DueReport>,
@@ -263,7 +263,7 @@ impl Render for KeyReport {
         lines.extend(self.erasure.iter().map(|erasure| format!("  {}", erasure.describe())));
         let ids = view.ids(self.versions.iter().map(|version| version.version));
         lines.extend(self.versions.iter().filter_map(|one| {
-            Some(format!("  version {} ends after {}", ids.show(&one.version), moment(one.ends_after?)))
+            Some(format!("  earliest end of version {}: {}", ids.show(&one.version), moment(one.ends_after?)))
         }));
         let mut table = Table::new(["VERSION", "STATE", "GENERATION", "MADE", "BY"]);
         for version in &self.versions {
@@ -282,7 +282,7 @@ impl Render for KeyReport {
 }
 
 fn erasure_words(after: WallTime) -> String {
-    format!("ciphertexts erased after {}", moment(after))
+    format!("earliest erasure: {}", moment(after))
 }
 
 impl ErasureReport {

@@ -76,7 +76,7 @@ pub(crate) fn old_versions(tenant: &TenantState, root: &RootId) -> Vec<OldVersio
     by_keyring(tenant, older_under(tenant, root))
 }
 
-/// Groups versions by the keyrings of their keys. Those of one key have to follow each other.
+/// Groups versions by the keyrings of their keys. The versions of one key must be adjacent.
 pub(crate) fn by_keyring<'t>(
     tenant: &TenantState,
     versions: impl IntoIterator<Item = (&'t KeyId, &'t Key, &'t KeyVersion)>,

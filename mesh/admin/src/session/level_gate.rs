@@ -49,8 +49,8 @@ pub(crate) fn ensure_rule(tenant: &PartialState, rule: Rule) -> Result<(), Admin
     if tenant.has(rule) { Ok(()) } else { Err(error) }
 }
 
-/// Returns an error for a proposal that erases keys or versions for lack of use, if it does not say so itself. Its promise that a
-/// request stops it would depend on clocks, or on another statement.
+/// Refuses a proposal that erases keys or versions for lack of use, but is not marked as such. A request would stop it only
+/// through clocks or through another statement.
 pub(crate) fn ensure_stoppable(document: &Document, id: &StatementId, proposal: &Body) -> Result<(), AdminError> {
     let Some(tenant) = document.tenant() else { return Ok(()) };
     let is_declared = |key: &KeyId| tenant.keys.get(key).is_some_and(|key| key.is_unopposed(id));

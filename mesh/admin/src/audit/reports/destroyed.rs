@@ -1,6 +1,8 @@
-//! Report on destroyed keys, as proof for auditors: who destroyed each key, and which nodes confirmed that they erased it.
+//! Report on destroyed keys and ended versions, as proof for auditors: who destroyed each key, and which nodes confirmed that they erased it.
 //!
 //! The orders and confirmations are signed statements. Copies that someone made of a disk are outside of what they prove.
+
+mod versions;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +12,7 @@ use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
+use self::versions::EndedVersion;
 use super::changes::{Endorsement, endorsements};
 use super::{Entries, Report, Section, Sources, former_nodes};
 use crate::report::keys::{ErasedBy, ErasureReport};
@@ -29,6 +32,9 @@ const LIMITS: &str = "each node signs that it erased its own ciphertexts; this d
 #[derive(Debug, Serialize)]
 pub(crate) struct DestroyedEntries {
     pub destroyed_keys: Vec<DestroyedKey>,
+    /// The single versions that admins have ended, or will end.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ended_versions: Vec<EndedVersion>,
     /// Nodes that held the tenant's data before. They may have copies of the ciphertexts.
     pub former_nodes: Vec<String>,
     /// True if custodians have not erased all shares of earlier epochs yet. With backups of those, copies of ciphertexts could
@@ -82,17 +88,19 @@ impl DestroyedKey {
 
 impl DestroyedEntries {
     pub fn sections(&self) -> Vec<Section> {
-        vec![Section {
+        let keys = Section {
             title: "Destroyed keys; times are as signed".to_owned(),
             columns: vec!["KEY", "ID", "DESTROYED", "BY", "ENDORSED BY", "ERASED BY", "NOT CONFIRMED BY"],
             rows: self.destroyed_keys.iter().map(DestroyedKey::row).collect(),
             empty: "none in this period",
-        }]
+        };
+        [keys].into_iter().chain(versions::section(&self.ended_versions)).collect()
     }
 
     pub fn notes(&self, now: WallTime) -> Vec<String> {
+        let ended = (!self.ended_versions.is_empty()).then(|| versions::LIMITS.to_owned());
         if self.destroyed_keys.is_empty() {
-            return Vec::new();
+            return Vec::from_iter(ended);
         }
         let late = |key: &&DestroyedKey| {
             !key.is_erased() && key.erase_after.is_some_and(|after| after.plus(DESTROY_DELAY) < now)
@@ -114,7 +122,7 @@ impl DestroyedEntries {
              see `keymesh root status`"
                 .to_owned()
         });
-        late.into_iter().chain(former).chain(shares).chain([LIMITS.to_owned()]).collect()
+        late.into_iter().chain(former).chain(shares).chain([LIMITS.to_owned()]).chain(ended).collect()
     }
 }
 
@@ -151,6 +159,7 @@ pub fn report(sources: &Sources) -> Report {
     let mut committees = tenant.live_roots().flat_map(|root| &root.committees);
     let entries = DestroyedEntries {
         destroyed_keys,
+        ended_versions: versions::of(sources, endorsed),
         former_nodes: names.sorted(former_nodes::of(document, tenant).keys()),
         has_old_shares: committees.any(|committee| !committee.past.is_empty()),
     };

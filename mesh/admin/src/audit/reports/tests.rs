@@ -212,7 +212,12 @@ fn destroyed() -> Report {
         erasure: Some(ErasureReport { confirmed, missing: vec!["n2".into()] }),
     };
     let former_nodes = vec!["n9".into()];
-    let entries = DestroyedEntries { destroyed_keys: vec![destroyed], former_nodes, has_old_shares: false };
+    let entries = DestroyedEntries {
+        destroyed_keys: vec![destroyed],
+        ended_versions: Vec::new(),
+        former_nodes,
+        has_old_shares: false,
+    };
     let (sections, notes) = (entries.sections(), entries.notes(NOW));
     Report { sections, notes, entries: Entries { destroyed: Some(entries), ..Entries::default() }, ..Report::default() }
 }

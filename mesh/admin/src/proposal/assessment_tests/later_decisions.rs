@@ -5,9 +5,10 @@ use keymesh_documents::{attest_root, halt, revoke};
 use keymesh_wire::ids::RootId;
 use keymesh_wire::receipt::NewHistory;
 use keymesh_wire::suite::{LEVEL, Level};
+use keymesh_wire::time::{DESTROY_DELAY, ERASURE_NOTICE};
 
 use super::*;
-use crate::session::equal_proposal;
+use crate::session::{equal_proposal, level_gate};
 
 fn committee(members: &[&str]) -> CommitteeSpec {
     CommitteeSpec { members: members.iter().map(|node| who(node)).collect(), threshold: 3, faults: 1 }
@@ -223,4 +224,40 @@ fn a_replacement_shows_the_keyrings_that_it_moves() {
     scene.decide(&replace(second, third));
     scene.decide(&retire(second));
     assert_eq!(shown(&scene, old), (Some(0), false), "a retired root takes no keyring");
+}
+
+#[test]
+fn a_cancellation_is_outdated_once_the_erasure_is_final() {
+    let mut scene = Scene::new();
+    let order = scene.decide(&scene.destruction());
+    let cancellation = scene.sign("ann", &Body::Lift(vec![order]));
+    for (span, is_final) in [(DESTROY_DELAY, false), (ERASURE_NOTICE, true)] {
+        scene.now = scene.now.plus(span);
+        scene.make_block();
+        assert_eq!(scene.is_outdated(cancellation), is_final);
+    }
+}
+
+#[test]
+fn a_destruction_for_lack_of_use_does_not_count_as_one_by_name() {
+    let mut scene = Scene::new();
+    let by_name = scene.destruction();
+    let Body::SetKeyState(change) = by_name.clone() else { unreachable!() };
+    let unused = Body::SetKeyState(KeyStateChange { is_unused: true, ..change });
+    scene.decide(&unused);
+    assert_eq!([&unused, &by_name].map(|body| equal_proposal::done(&scene.document, body).is_some()), [true, false]);
+}
+
+#[test]
+fn no_admin_endorses_the_end_of_all_versions_under_a_root_that_is_not_lost() {
+    let mut scene = Scene::new();
+    let (first, second) = (scene.first_root(), scene.live_root(&NODES[1..]));
+    scene.decide(&replace(first, second));
+    let of_all = Body::RetireRoot(RootRetirement { root: first, ends_versions: true });
+    let refusals = [of_all, retire(first), scene.destruction()].map(|body| {
+        let id = scene.sign("ann", &body);
+        level_gate::ensure_stoppable(&scene.document, &id, &body).err().map(|error| error.hints.concat())
+    });
+    let advice = "its author withdraws it, and repeats `keymesh root replace --retire --end-old-versions`";
+    assert_eq!(refusals, [Some(advice.to_owned()), None, None]);
 }

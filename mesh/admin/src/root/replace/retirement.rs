@@ -1,6 +1,6 @@
 //! Retires a replaced root, and ends the older versions that keep it in use.
 //!
-//! Each version ends by a statement of its own, so that a request for it saves only that one. Nothing can save the versions under a
+//! Each version ends by a separate statement, so that a request for it saves only that one. Nothing can save the versions under a
 //! lost root, so its retirement gives up all of them.
 
 use keymesh_advisor::conditions::is_lost;
@@ -12,6 +12,7 @@ use keymesh_wire::ids::RootId;
 
 use super::{Replacement, only, send};
 use crate::error::AdminError;
+use crate::key::left_out::LeftOut;
 use crate::plan::{Draft, Plan};
 use crate::report::old_versions::{by_keyring, losses, lost_versions, older_under};
 use crate::report::replaced_roots::kept_for_recovery;
@@ -127,13 +128,17 @@ fn ensure_rotated(tenant: &TenantState, root: RootId) -> Result<(), AdminError> 
         let of_newest = key.newest().and_then(|newest| tenant.replaced_root_of(key, newest));
         key.state < KeyState::Deactivated && of_newest.is_some_and(|of| of.id == root)
     });
-    let paths: Vec<String> = left.map(|(id, _)| key_path(tenant, id)).collect();
+    let (mut paths, mut left_out, mut is_any_due) = (Vec::new(), LeftOut::default(), false);
+    for (id, key) in left {
+        paths.push(key_path(tenant, id));
+        is_any_due |= !left_out.takes(tenant, id, key);
+    }
     if paths.is_empty() {
         return Ok(());
     }
     let what =
         format!("the present versions of these keys are still under root {}: {}", short(&root), abridged(&paths));
-    Err(AdminError::usage(what).hint(
-        "first run `keymesh key rotate --due` and move their data to the new versions, or omit --end-old-versions",
-    ))
+    let ways = is_any_due.then(|| "run `keymesh key rotate --due`".to_owned()).into_iter().chain(left_out.lines());
+    let error = AdminError::usage(what).hint("omit --end-old-versions, or first move their data to new versions");
+    Err(ways.fold(error, AdminError::hint))
 }
