@@ -49,7 +49,7 @@ pub(crate) fn nothing_is_lost(life: &Life) -> Result<(), Fault> {
 }
 
 /// Opens data unless it is refused on purpose. Returns false if its bytes have changed.
-fn open(life: &Life, name: &str, data: &Data) -> Result<bool, Fault> {
+pub(crate) fn open(life: &Life, name: &str, data: &Data) -> Result<bool, Fault> {
     match data {
         Data::Machine(data) if !life.model.permits(data) => Ok(true),
         Data::Machine(data) if data.is_volume => {

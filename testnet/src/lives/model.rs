@@ -36,6 +36,8 @@ pub(crate) struct Model {
     pub second_tenant: Option<String>,
     pub has_two_committees: bool,
     pub has_clients: bool,
+    /// True if one of these is the client of Tang.
+    pub has_tang: bool,
     pub has_fleet: bool,
     /// The machines of the fleet, by number.
     pub members: BTreeMap<u32, Member>,
@@ -252,6 +254,7 @@ impl Model {
         });
         self.forget_orphans();
         self.has_clients &= then.has_clients;
+        self.has_tang &= then.has_tang;
         self.has_fleet = then.has_fleet;
         self.members.retain(|_, member| backup.versions.contains(&member.version));
         self.awaits_recovery = true;

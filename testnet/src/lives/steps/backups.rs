@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::production::DESTINATIONS;
 use super::{Step, fleets, machines, nodes, people};
 use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
@@ -82,7 +83,7 @@ fn back_up(life: &mut Life) -> Result<(), Fault> {
     life.model.verified_on = Some(life.model.day);
     // A merge also reads the running nodes, so it has the same result.
     let write = match &life.model.backup {
-        Some(last) if !may_refuse => format!("merge {} --holder safe.holder-key --out {file}", last.file),
+        Some(last) if !may_refuse => merge(life, last, &file),
         _ => format!("create {file} --to safe.holder"),
     };
     for line in [write, format!("verify {file} --holder safe.holder-key")] {
@@ -97,6 +98,24 @@ fn back_up(life: &mut Life) -> Result<(), Fault> {
     let model = Model { backup: None, ..life.model.clone() };
     life.model.backup = Some(Box::new(Backup { file, model, versions }));
     Ok(())
+}
+
+/// Returns the subcommand that adds the running nodes and the destinations to a backup.
+fn merge(life: &Life, last: &Backup, out: &str) -> String {
+    let destinations = if life.model.is_production { DESTINATIONS.join(" ") } else { String::new() };
+    format!("merge {} {destinations} --holder safe.holder-key --out {out}", last.file)
+}
+
+/// Loses all nodes directly after a backup, and recovers the roots. Returns false, and loses nothing, if the backup is insufficient.
+pub(super) fn lose_and_recover(life: &mut Life) -> Result<bool, Fault> {
+    let last = life.model.backup.as_ref().map(|backup| backup.file.clone());
+    back_up(life)?;
+    if life.model.backup.as_ref().map(|backup| &backup.file) == last.as_ref() {
+        return Ok(false);
+    }
+    restore(life, None)?;
+    life.read_roots()?;
+    recover(life).map(|()| true)
 }
 
 /// Returns the ids of all versions of keys.
@@ -115,7 +134,7 @@ fn restore_with_survivor(life: &mut Life) -> Result<(), Fault> {
     life.net.kill(&life.indexes(&nodes));
     let last = life.model.backup.take().expect("the step's weight needs a backup");
     let file = format!("{}.backup", life.dice.name("merged"));
-    life.must(&life.founder(), &format!("backup merge {} --holder safe.holder-key --out {file}", last.file))?;
+    life.must(&life.founder(), &format!("backup {}", merge(life, &last, &file)))?;
     life.model.backup = Some(Box::new(Backup { file, model: life.model.clone(), versions }));
     restore(life, Some(&survivor))?;
     life.net.kill(&life.indexes(&[survivor]));

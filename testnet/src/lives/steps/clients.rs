@@ -17,7 +17,7 @@ pub const STEPS: &[Step] = &[
             let machine = life.dice.name("gateway");
             machines::enrol(life, &machine)?;
             CLIENTS.into_iter().try_for_each(|client| register(life, &machine, client))?;
-            life.model.has_clients = true;
+            (life.model.has_clients, life.model.has_tang) = (true, true);
             life.start_gateway(&machine)?;
             encrypt(life)?;
             bind_disk(life)
@@ -30,7 +30,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "client-binds-disk",
-        weight: |model| model.weight(model.has_clients && model.has_room(), 1),
+        weight: |model| model.weight(model.has_tang && model.has_room(), 1),
         run: bind_disk,
     },
     Step {
@@ -65,7 +65,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "revoke-unknown-tang-machine",
-        weight: |model| model.weight(model.has_clients, 1),
+        weight: |model| model.weight(model.has_tang, 1),
         run: |life| {
             let [keyring, client, _] =
                 CLIENTS.into_iter().find(|[.., protocol]| *protocol == "tang").expect("a client");

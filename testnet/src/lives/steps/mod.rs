@@ -22,6 +22,7 @@ mod logins;
 mod losses;
 pub mod machines;
 pub mod nodes;
+mod old_versions;
 mod owners;
 pub mod people;
 pub mod production;
@@ -64,6 +65,7 @@ static TOPICS: &[&[Step]] = &[
     logins::STEPS,
     nodes::STEPS,
     roots::STEPS,
+    old_versions::STEPS,
     backups::STEPS,
     production::STEPS,
     second_tenant::STEPS,

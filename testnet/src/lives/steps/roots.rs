@@ -1,9 +1,9 @@
 //! Roots get recovery holders, and are refreshed, replaced and retired.
 
-use super::{Step, backups, keys, nodes, production, time};
-use crate::lives::fault::{Check, Fault};
-use crate::lives::life::{Life, list, text};
-use crate::lives::model::{Data, FIRST_MACHINE, KeyState, Model, Root};
+use super::{Step, backups, keys, nodes, production};
+use crate::lives::fault::Fault;
+use crate::lives::life::Life;
+use crate::lives::model::{Model, Root};
 
 pub(crate) const ADD_COMMITTEE: &str = "add-committee";
 
@@ -54,16 +54,6 @@ pub const STEPS: &[Step] = &[
             Ok(())
         },
     },
-    Step {
-        name: "end-old-versions",
-        weight: |model| model.weight(replaced(model).next().is_some(), 3),
-        run: end_old_versions,
-    },
-    Step {
-        name: "end-wanted-version",
-        weight: |model| model.weight(replaced(model).any(|root| root.is_retired) && !model.has_lost_node(), 2),
-        run: end_wanted_version,
-    },
 ];
 
 pub fn drill(life: &mut Life) -> Result<(), Fault> {
@@ -105,50 +95,6 @@ fn holders_after(old: &Root) -> String {
     }
 }
 
-/// Ends the old versions without rotating any volume. The checks after this step ask for all data in use, which has to save it.
-fn end_old_versions(life: &mut Life) -> Result<(), Fault> {
-    let old = life.dice.pick(replaced(&life.model).next().map(|root| &root.id));
-    let hash = life.model.roots.iter().find(|root| root.id == old).map(|root| root.public_hash.clone());
-    keys::rotate_due(life)?;
-    if life.may_agree(&format!("root replace {old} --retire --end-old-versions"))?.is_none() {
-        return Ok(());
-    }
-    // No request counts for these.
-    let is_refused =
-        |data: &Data| matches!(data, Data::Machine(one) if one.version.root == hash && !life.model.permits(one));
-    let refused =
-        Vec::from_iter(life.model.data.iter().filter(|(_, data)| is_refused(data)).map(|(name, _)| name.clone()));
-    life.model.data.retain(|name, _| !refused.contains(name));
-    life.model.members.retain(|_, member| !member.is_revoked || Some(&member.root) != hash.as_ref());
-    // The machines come back only after the deadline.
-    if life.dice.one_in(2, "outage") { time::pass(life, 2) } else { Ok(()) }
-}
-
-/// Ends a version by name although a machine has asked for it, and gives up the data that depends on it.
-fn end_wanted_version(life: &mut Life) -> Result<(), Fault> {
-    let status = life.look("root replace --status")?;
-    let keyrings = status.list("/replaced_roots")?.iter().flat_map(|root| list(&root["older_versions_of"]));
-    let wanted =
-        keyrings.flat_map(|keyring| list(&keyring["wanted"])).map(|one| (text(&one["key"]), text(&one["version"])));
-    let Some((path, version)) = wanted.into_iter().find(|(path, _)| life.model.keys.contains_key(path)) else {
-        return Ok(());
-    };
-    life.must_agree(&format!("key destroy {path} --key-version {version}"))?;
-    life.model.data.retain(|_, data| !matches!(data, Data::Machine(data) if data.version.id == version));
-    // Each request comes in time for a block, but stops nothing.
-    life.soon(|| {
-        if life.get(FIRST_MACHINE, &path, Some(&version)).is_ok() {
-            return Ok(());
-        }
-        Check::Effect
-            .require(life.model.keys[&path].state != KeyState::Active, "a version has ended before its deadline")
-    })?;
-    time::pass_erasure(life)?;
-    life.soon(|| {
-        Check::Effect.require(life.get(FIRST_MACHINE, &path, Some(&version)).is_err(), "an ended version opens")
-    })
-}
-
-fn replaced(model: &Model) -> impl Iterator<Item = &Root> {
+pub(super) fn replaced(model: &Model) -> impl Iterator<Item = &Root> {
     model.roots.iter().filter(|root| root.is_replaced)
 }
