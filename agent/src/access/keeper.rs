@@ -39,7 +39,7 @@ pub struct RenewalReply {
 pub trait Mesh {
     /// Returns the nodes to query about keys of `volumes`, which all belong to one mesh and tenant.
     fn peers(&mut self, of: (MeshId, TenantId), volumes: &[Volume]) -> Vec<Peer>;
-    /// Queries one of them, given by its index in that list. `versions` are those of the keys that this machine uses.
+    /// Queries one of them, given by its index in that list. `versions` names the key versions that this machine uses.
     fn ask(&mut self, of: (MeshId, TenantId), peer: usize, keys: &[KeyId], versions: &[VersionId]) -> RenewalReply;
     /// Gets the key of a suspended volume, and resumes the volume.
     ///

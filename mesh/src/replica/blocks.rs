@@ -36,7 +36,7 @@ const KNOWS_BLOCKS: Level = Level(2);
 const MIN_INTERVAL: Millis = Millis(100);
 /// Time after which a block is made even if nothing waits for its statements.
 const MAX_DELAY: Millis = Millis::seconds(600);
-/// Minimum time between two blocks that only end roles or approvals or advance erasures, of which there can be many.
+/// Minimum time between two blocks that only end roles or approvals, or advance erasures. Many such times can follow each other.
 const MIN_END_INTERVAL: Millis = Millis::seconds(10);
 /// Maximum time until a node computes again when a right ends, because wall clocks can be changed.
 const MAX_SLEEP: Millis = Millis::seconds(3600);

@@ -418,7 +418,7 @@ impl Body {
         self.restricts() || matches!(self, Self::VoteTransfer(_) | Self::DeclareUnused(_) | Self::ReportNeed(_))
     }
 
-    /// Returns the key that the statement destroys, or of which it ends a version.
+    /// Returns the key that the statement destroys, or whose version it ends.
     pub fn erased_key(&self) -> Option<KeyId> {
         match self {
             Self::SetKeyState(change) if change.state == KeyState::Destroyed => Some(change.key),

@@ -8,7 +8,7 @@ use super::Reading;
 /// An hour in milliseconds.
 const HOUR: u64 = 3_600_000;
 
-/// What decides that an erasure is final.
+/// The source of the decision that an erasure is final.
 enum Decided {
     /// Each node's clock, at this time.
     ByClocks(u64),
