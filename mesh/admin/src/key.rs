@@ -9,6 +9,7 @@ pub mod deleted;
 mod destroy_many;
 mod end_version;
 pub mod expire;
+pub(crate) mod index_users;
 pub(crate) mod left_out;
 pub mod max_age;
 pub mod of_clients;
@@ -98,7 +99,7 @@ fn changed(sent: SentReport, path: &str, key: KeyId, state: KeyState, erased: Op
         false => "once enough admins have agreed, it is no longer released; its",
     };
     ChangeOutcome::new(sent, what)
-        .lines(erased.map(|erased| format!("  {when} ciphertexts are erased after {}", moment(erased))))
+        .lines(erased.map(|erased| format!("  {when} ciphertexts are erased at {} at the earliest", moment(erased))))
         .facts(json!({"key": key, "state": state}))
 }
 

@@ -39,6 +39,8 @@ pub const ORIGIN_BYTES: usize = 256;
 /// The name of the key under which gateways encrypt the attributes of the other keys in a keyring. Every gateway of the
 /// keyring opens it at its start, before any client has logged in.
 pub const INDEX_KEY: &str = ".index";
+/// The first byte of a key's sealed attributes. The version of the [`INDEX_KEY`] follows.
+pub const RECORD_FORMAT: u8 = 1;
 /// The start of the name that admins give a client's key if another one has taken its own. Gateways append a dot and the whole
 /// name of the key to the name that the client knows.
 pub const RESTORED_PREFIX: &str = "restored-";
@@ -395,6 +397,12 @@ impl DerivationInput {
     pub fn bytes(&self) -> Vec<u8> {
         [b"keymesh derivation input v1".to_vec(), codec::encode(self)].concat()
     }
+}
+
+/// Returns the version of the [`INDEX_KEY`] that opens a key's sealed attributes.
+pub fn index_version(sealed: &[u8]) -> Option<VersionId> {
+    let (&RECORD_FORMAT, rest) = sealed.split_first()? else { return None };
+    rest.first_chunk().copied().map(VersionId::from_bytes)
 }
 
 #[cfg(test)]

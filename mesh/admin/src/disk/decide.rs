@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use keymesh_advisor::fleets::PRICE_OF_LOANS;
-use keymesh_wire::body::{Body, KeyState, Loan, Owner, OwnerChange, ReplacedAgents};
+use keymesh_wire::body::{Body, Loan, Owner, OwnerChange, ReplacedAgents};
 use keymesh_wire::time::{Millis, WallTime};
 use serde_json::json;
 
-use super::request::{DiskRequest, Want};
 use crate::change::Change;
 use crate::error::AdminError;
-use crate::key::assign::owner_of;
+use crate::key::assign::{ensure_can_be_given, owner_of};
 use crate::lift;
 use crate::machine::add::lookup;
 use crate::plan::{Draft, Plan};
@@ -22,7 +21,8 @@ use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::format::{list_words, printable};
 use crate::text::names::key_path;
 use crate::text::time::moment;
-use crate::text::words::{machine, state_word};
+use crate::text::words::machine;
+use super::request::{DiskRequest, Want};
 
 /// The length of a loan unless admins name another.
 pub const DEFAULT_LOAN: Millis = Millis::seconds(8 * 3600);
@@ -105,9 +105,7 @@ pub fn lend(env: &Env, key: &str, borrower: &str, lasts: Millis) -> Result<Plan,
     let mut part = PartialTenant::of_document(connect::tenant_document(env, None, NodeSelection::All)?);
     let key = part.find_key(key)?;
     let (known, path) = (part.tenant().key(&key).expect("it was found"), key_path(part.tenant(), &key));
-    if known.state > KeyState::Suspended {
-        return Err(AdminError::usage(format!("key {path} is {}, so no machine gets it", state_word(known.state))));
-    }
+    ensure_can_be_given(env, part.tenant(), &key)?;
     let named = lookup::machine(&mut part, borrower)?;
     if lookup::enrolled(&named).is_none() {
         return Err(

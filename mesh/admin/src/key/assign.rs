@@ -1,12 +1,14 @@
 //! Gives an existing key to another owner, for example to the machine that got a disk or its snapshot.
 
 use keymesh_advisor::effects::{Warning, warning_lines};
+use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::words;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::launcher_scope;
 use keymesh_wire::body::{Body, KeyState, Owner, OwnerChange, Role, Scope, fleet_of_launcher};
-use keymesh_wire::ids::KeyringId;
+use keymesh_wire::ids::{KeyId, KeyringId};
 use serde_json::json;
 
 use crate::error::{AdminError, ErrorKind};
@@ -20,6 +22,7 @@ use crate::session::env::Env;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::names::{key_path, keyring_path};
 use crate::text::words::state_word;
+use crate::warning::WarningKind;
 
 /// The next owner of a key.
 #[derive(Debug, Clone)]
@@ -32,6 +35,25 @@ pub struct NextOwner {
     pub permit: bool,
 }
 
+/// Returns an error if no machine could get a key. A destruction for lack of use is no obstacle, because the proposal stops it.
+pub(crate) fn ensure_can_be_given(env: &Env, tenant: &PartialState, id: &KeyId) -> Result<(), AdminError> {
+    let (key, path) = (tenant.key(id).expect("it was found"), key_path(tenant, id));
+    let can_cancel = key.erase_after.is_some_and(|after| tenant.can_cancel_erasure(after, env.now()));
+    if key.state <= KeyState::Suspended {
+        return Ok(());
+    }
+    if can_cancel && tenant.has(Rule::BLOCKS_DECIDE_ERASURES) && !key.unopposed_destructions().is_empty() {
+        let what = format!(
+            "key {path} is being destroyed for lack of use. This proposal stops that, unless admins also destroyed it by name; \
+             check `keymesh key show {path}`, and then run `keymesh key resume {path}`"
+        );
+        env.warn(WarningKind::LossOfKeys, what);
+        return Ok(());
+    }
+    let error = AdminError::usage(format!("key {path} is {}, so no machine gets it", state_word(key.state)));
+    Err(if can_cancel { error.hint(format!("to keep it: keymesh key destroy {path} --cancel")) } else { error })
+}
+
 /// Proposes that this machine owns a key, or none. The plan has an impact if another machine loses the key.
 pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, AdminError> {
     // The statement has to build on all earlier assignments, which an overview does not show.
@@ -39,10 +61,8 @@ pub fn to(env: &Env, text: &str, next: Option<&NextOwner>) -> Result<Plan, Admin
     let key = part.find_key(text)?;
     let (known, path) = (part.tenant().key(&key).expect("it was found"), key_path(part.tenant(), &key));
     let (owner, OwnersPermit { policy, mut warnings, has_wider_permits }) = match next {
-        Some(_) if known.state > KeyState::Suspended => {
-            return Err(AdminError::usage(format!("key {path} is {}, so no machine gets it", state_word(known.state))));
-        }
         Some(next) => {
+            ensure_can_be_given(env, part.tenant(), &key)?;
             let machine = lookup::machine(&mut part, &next.machine)?;
             let owner = owner_of(excerpts::whole(part.tenant())?, &machine, next.launcher.as_deref(), known.keyring)?;
             (Some(owner), owners::ensure_permit(env, &mut part, known.keyring, next.permit)?)

@@ -4,6 +4,7 @@ use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{Body, VersionEnd};
 use serde_json::json;
 
+use super::index_users::IndexUsers;
 use crate::error::AdminError;
 use crate::impact;
 use crate::plan::{Draft, Plan};
@@ -41,6 +42,11 @@ pub fn end_version(env: &Env, text: &str, prefix: &str) -> Result<Plan, AdminErr
     if tenant.replaced_root_of(key, found).is_none() {
         let what = format!("version {version} keeps no replaced root in use, so ending it would erase nothing");
         return Err(AdminError::usage(what).hint("`keymesh root replace --status` lists the keys with such versions"));
+    }
+    if let Some(need) =
+        IndexUsers::read(env, &changes.held, [&**key].into_iter())?.need(&changes.held, (&id, key, found))
+    {
+        return Err(AdminError::usage(need));
     }
     let end = Body::EndVersion(VersionEnd { key: id, version, is_unused: false });
     changes.add(env, &end)?;

@@ -2,8 +2,8 @@
 //!
 //! Nodes have no such gate, because machines, gateways and command lines of 0.5.0 continue to write to such a document.
 
-use keymesh_advisor::conditions::is_lost;
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::conditions::is_lost;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{FIRST_LEVEL, Rule, needed_level};
 use keymesh_wire::body::{Body, KeyState};
@@ -64,7 +64,8 @@ pub(crate) fn ensure_stoppable(document: &Document, id: &StatementId, proposal: 
     ensure_rule(tenant, Rule::BLOCKS_DECIDE_ERASURES)?;
     let what =
         format!("{} was proposed under earlier rules, which could erase a key that a machine asks for", short(id));
-    Err(AdminError::usage(what).hint(format!("its author withdraws it, and repeats `keymesh {command}`")))
+    Err(AdminError::usage(what)
+        .hint(format!("its author runs `keymesh pending withdraw {}`, and repeats `keymesh {command}`", short(id))))
 }
 
 fn needs_upgrade(tenant: &PartialState) -> AdminError {

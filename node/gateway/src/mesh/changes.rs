@@ -219,8 +219,7 @@ impl Objects {
     ) -> Result<WrappedVersion, ServiceError> {
         let root = &keyring.root;
         root.ensure_present()?;
-        let wanted =
-            WantedVersion { keyring: keyring.id, key, version, root: root.clone(), capsule: None, can_end: false };
+        let wanted = WantedVersion { keyring: keyring.id, key, version, root: root.clone(), capsule: None };
         let purpose = match value {
             NewValue::Secret(_) if keyring.knows_secrets => CapsulePurpose::Secret { key, version },
             NewValue::Secret(_) | NewValue::Key(_) => CapsulePurpose::Version { key, version },

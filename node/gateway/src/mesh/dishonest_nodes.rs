@@ -306,14 +306,8 @@ async fn only_the_capsule_that_the_custodians_list_is_opened() {
     scene.show(Some(&scene.real), Some(&scene.real));
     let gateway = scene.start_gateway(state.path());
     let root = gateway.custodians.root(&scene.real.root()).await.expect("the root");
-    let wanted = WantedVersion {
-        keyring: KEYRING,
-        key: KEY,
-        version: VERSION,
-        root,
-        capsule: Some(BlobHash::of(CAPSULE)),
-        can_end: false,
-    };
+    let wanted =
+        WantedVersion { keyring: KEYRING, key: KEY, version: VERSION, root, capsule: Some(BlobHash::of(CAPSULE)) };
     let client = Arc::new(crate::memory::client("web", ClientProtocol::Vault));
     let caller = Caller { client, session: None, origin: None, shares_from: None };
     let opened = async || {

@@ -24,13 +24,14 @@ use super::current::CurrentVersions;
 use super::custodians::{Custodians, Keyring};
 use super::index_keys::IndexKeys;
 use super::names::{is_index, key_names};
-use super::records::{Record, index_version};
+use super::records::Record;
 use super::requests::{Requests, WantedVersion};
 use super::stored::Stored;
 use super::submissions::Submissions;
 use super::survey::{Survey, SurveyedVersion, is_lost};
 use super::values::Values;
 use crate::service::{Caller, Object, ServiceError};
+use keymesh_wire::gateway::index_version;
 
 /// Time limit for reading objects.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -295,8 +296,7 @@ impl Objects {
         version: &SurveyedVersion,
     ) -> Result<WantedVersion, ServiceError> {
         let root = self.custodians.root(&version.root.unwrap_or(keyring.first_root)).await?;
-        let (capsule, can_end) = (Some(version.capsule), root.id != keyring.root.id);
-        Ok(WantedVersion { keyring: keyring.id, key, version: version.version, root, capsule, can_end })
+        Ok(WantedVersion { keyring: keyring.id, key, version: version.version, root, capsule: Some(version.capsule) })
     }
 
     /// Reads a few objects. Waits while the custodians do not agree about them, and for about `change_timeout` while a gateway

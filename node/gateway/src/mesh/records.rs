@@ -14,6 +14,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use keymesh_wire::codec;
+use keymesh_wire::gateway::{RECORD_FORMAT, index_version};
 use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::secret::Secret32;
 use keymesh_wire::time::{Millis, WallTime};
@@ -22,7 +23,6 @@ use minicbor::{Decode, Encode};
 use crate::cipher::{SyntheticNonceKeys, decrypt, encrypt};
 use crate::service::{ATTRIBUTE_BYTES, OBJECT_NAME_BYTES};
 
-const FORMAT: u8 = 1;
 const NONCE_BYTES: usize = 12;
 const INFO: &[u8] = b"keymesh attributes v1";
 /// The maximum size of an encoded record.
@@ -70,7 +70,7 @@ impl Record {
         let keys = record_keys(index, key);
         let nonce = keys.nonce(&[&plaintext]);
         let ciphertext = encrypt(keys.encryption(), nonce, key.as_bytes(), &plaintext);
-        [&[FORMAT][..], index.version.as_bytes(), &nonce, &ciphertext].concat()
+        [&[RECORD_FORMAT][..], index.version.as_bytes(), &nonce, &ciphertext].concat()
     }
 
     /// Decrypts the record of an object; `None` if it belongs to another object or was not made with this index key.
@@ -93,12 +93,6 @@ impl Record {
     pub(crate) fn next_time(last: Option<WallTime>, now: WallTime) -> WallTime {
         last.map_or(now, |last| now.max(last.plus(Millis(1))))
     }
-}
-
-/// Returns the version of the index key that a sealed record needs.
-pub(crate) fn index_version(sealed: &[u8]) -> Option<VersionId> {
-    let (&FORMAT, rest) = sealed.split_first()? else { return None };
-    rest.first_chunk().copied().map(VersionId::from_bytes)
 }
 
 /// Returns the keys K and K′ of one object.

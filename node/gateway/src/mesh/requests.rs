@@ -44,8 +44,6 @@ pub(crate) struct WantedVersion {
     pub root: Arc<Root>,
     /// The hash of its capsule; `None` while it is being sealed.
     pub capsule: Option<BlobHash>,
-    /// True if its root was replaced, so that admins can end it.
-    pub can_end: bool,
 }
 
 /// Sends requests of this gateway.

@@ -12,7 +12,7 @@ use crate::fleet::{Account, FleetMachine};
 use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
-use crate::lives::model::{Member, Model};
+use crate::lives::model::{FIRST_MACHINE, Member, Model};
 
 /// Custodians count two reports of a machine as one unless they are this far apart.
 const BETWEEN_REPORTS: Duration = Duration::from_secs(20);
@@ -155,6 +155,11 @@ fn owners_return(life: &mut Life) -> Result<(), Fault> {
     // An outage can outlast the deadline.
     if life.dice.one_in(2, "outage") {
         time::pass(life, 2)?;
+    }
+    if life.dice.one_in(3, "loan") {
+        let key = life.model.members[&chosen].key.clone();
+        life.must(&life.founder(), &format!("key lend {key} join:{FIRST_MACHINE}"))?;
+        life.soon(|| Check::Lost.require(key_state(life, chosen)? != "destroyed", "a loan does not save its key"))?;
     }
     let members = numbers(&life.model, |_| true);
     for number in members.iter().copied() {

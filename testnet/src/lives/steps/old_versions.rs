@@ -30,8 +30,12 @@ pub const STEPS: &[Step] = &[
 /// Ends the old versions without moving any data. The checks after this step need all of it.
 fn end_old_versions(life: &mut Life) -> Result<(), Fault> {
     let old = roots::replaced(&life.model).next().expect("the step's weight needs a replaced root").clone();
-    keys::rotate_due(life)?;
+    // In the other order, the attributes of the clients' keys still need the old `.index`.
+    if life.dice.one_in(2, "admins first") {
+        keys::rotate_due(life)?;
+    }
     rotate_left_out(life)?;
+    keys::rotate_due(life)?;
     if life.may_agree(&format!("root replace {} --retire --end-old-versions", old.id))?.is_none() {
         return Ok(());
     }
@@ -73,7 +77,7 @@ fn rotate_left_out(life: &mut Life) -> Result<(), Fault> {
     if !life.model.has_clients {
         return Ok(());
     }
-    // A running gateway needs a minute to change to the new root, and five to repeat the requests of the last check.
+    // A running gateway needs a minute to change to the new root.
     life.restart_gateway()?;
     life.say("a client of Vault's API rotates its transit key, and writes its secrets again");
     life.soon(|| Ok(life.vault()?.rotate()?))?;

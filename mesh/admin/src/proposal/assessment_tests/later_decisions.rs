@@ -258,6 +258,6 @@ fn no_admin_endorses_the_end_of_all_versions_under_a_root_that_is_not_lost() {
         let id = scene.sign("ann", &body);
         level_gate::ensure_stoppable(&scene.document, &id, &body).err().map(|error| error.hints.concat())
     });
-    let advice = "its author withdraws it, and repeats `keymesh root replace --retire --end-old-versions`";
-    assert_eq!(refusals, [Some(advice.to_owned()), None, None]);
+    let is_advised = |advice: String| advice.ends_with("repeats `keymesh root replace --retire --end-old-versions`");
+    assert_eq!(refusals.map(|advice| advice.map(is_advised)), [Some(true), None, None]);
 }

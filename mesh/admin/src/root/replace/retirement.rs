@@ -3,25 +3,30 @@
 //! Each version ends by a separate statement, so that a request for it saves only that one. Nothing can save the versions under a
 //! lost root, so its retirement gives up all of them.
 
+use std::collections::BTreeSet;
+
+use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::conditions::is_lost;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::tenant::Root;
-use keymesh_wire::body::{Body, KeyState, RootRetirement, VersionEnd};
-use keymesh_wire::ids::RootId;
+use keymesh_mesh::state::tenant::{Key, KeyVersion, Root};
+use keymesh_wire::body::{Body, KeyState, Loan, OwnerChange, RootRetirement, VersionEnd};
+use keymesh_wire::ids::{KeyId, RootId};
+use keymesh_wire::time::WallTime;
 
 use super::{Replacement, only, send};
 use crate::error::AdminError;
+use crate::key::index_users::IndexUsers;
 use crate::key::left_out::LeftOut;
 use crate::plan::{Draft, Plan};
-use crate::report::old_versions::{by_keyring, losses, lost_versions, older_under};
+use crate::report::old_versions::{MAX_NAMED, by_keyring, losses, lost_versions, older_under};
 use crate::report::replaced_roots::kept_for_recovery;
 use crate::session::change_set::ChangeSet;
-use crate::session::connect::NodeSelection;
+use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::{level_gate, root_lookup};
-use crate::text::format::{abridged, count};
+use crate::text::format::{abridged, count, printable};
 use crate::text::ids::short;
 use crate::text::names::key_path;
 use crate::warning::WarningKind;
@@ -58,7 +63,7 @@ pub fn retire(env: &Env, old: Option<&str>, ends_versions: bool) -> Result<Plan,
     if ends_versions && !tenant.ends_all_versions(old) {
         ensure_rotated(tenant, root)?;
         (ends, lost) =
-            if gives_up { (Vec::new(), lost_versions(tenant, &root)) } else { version_ends(env, tenant, old)? };
+            if gives_up { (Vec::new(), lost_versions(tenant, &root)) } else { version_ends(env, &changes.held, old)? };
     }
     if is_retired && ends.is_empty() {
         return Ok(Plan::done(Replacement::default().output(env, &changes, &format!("root {root} is retired"))));
@@ -102,10 +107,23 @@ fn all_retired(tenant: &TenantState, ends_versions: bool) -> String {
     format!("every replaced root is retired{}", kept.unwrap_or_default())
 }
 
-/// Returns the ends of the next older versions under a root, and describes them. Leaves out those that a request has saved.
-fn version_ends(env: &Env, tenant: &TenantState, root: &Root) -> Result<(Vec<VersionEnd>, Vec<String>), AdminError> {
+/// Returns the ends of the next older versions under a root, and describes them. Leaves out those that a request has saved,
+/// and warns of others that are known to be needed.
+fn version_ends(env: &Env, held: &FetchedDocument, root: &Root) -> Result<(Vec<VersionEnd>, Vec<String>), AdminError> {
+    let tenant = held.tenant();
     level_gate::ensure_rule(tenant, Rule::BLOCKS_DECIDE_ERASURES)?;
-    let mut kept = older_under(tenant, &root.id).filter(|(.., version)| version.ending.is_none());
+    let older = || older_under(tenant, &root.id).filter(|(.., version)| version.ending.is_none());
+    let (index_users, given) =
+        (IndexUsers::read(env, held, older().map(|(_, key, _)| key))?, given_keys(held, env.now()));
+    let need = |(id, key, version): (&KeyId, &Key, &KeyVersion)| {
+        let is_given = given.contains(id).then(|| {
+            let (path, version) = (key_path(tenant, id), version.wrapped.version);
+            format!("version {version} of {path} stays, because its key is lent, or a proposal lends or assigns it")
+        });
+        is_given.or_else(|| index_users.need(held, (id, key, version)))
+    };
+    older().filter_map(need).take(MAX_NAMED).for_each(|need| env.warn(WarningKind::WeakProtection, printable(&need)));
+    let mut kept = older().filter(|one| need(*one).is_none());
     let (next, remaining) = (Vec::from_iter(kept.by_ref().take(MAX_VERSIONS)), kept.count());
     let lacks_holders = root.replaced_by.is_some_and(|new| tenant.unrecoverable_roots().contains_key(&new));
     if lacks_holders && tenant.needs_backups() && !next.is_empty() {
@@ -120,6 +138,16 @@ fn version_ends(env: &Env, tenant: &TenantState, root: &Root) -> Result<(Vec<Ver
     let ends =
         next.iter().map(|(key, _, one)| VersionEnd { key: **key, version: one.wrapped.version, is_unused: true });
     Ok((ends.collect(), lines))
+}
+
+/// Returns the keys that another machine is about to ask for, with a version that no one knows yet.
+fn given_keys(held: &FetchedDocument, now: WallTime) -> BTreeSet<KeyId> {
+    let proposed = Proposal::all_decisions(&held.document).filter_map(|(_, decision)| match decision {
+        Body::SetOwner(OwnerChange { key, .. }) | Body::LendKey(Loan { key, .. }) if decision.gives_key() => Some(*key),
+        _ => None,
+    });
+    let is_lent = |key: &Key| key.tenure.iter().flat_map(|tenure| tenure.loans.values()).any(|until| *until > now);
+    proposed.chain(held.tenant().keys.iter().filter(|(_, key)| is_lent(key)).map(|(id, _)| *id)).collect()
 }
 
 /// Returns an error if keys can still be rotated away from a root. They would keep it in use, and their present versions would not end.

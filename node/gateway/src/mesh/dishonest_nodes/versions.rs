@@ -1,17 +1,16 @@
-//! Tests that a gateway asks the custodians about the versions that it has stored or keeps in memory.
+//! Tests that a gateway names its stored version for new data only after the custodians have confirmed it.
 
 use keymesh_client::system::wall;
 use keymesh_wire::backup::confirmation::{BackupConfirmed, PATH};
 use keymesh_wire::body::WrappedVersion;
 use keymesh_wire::entries::{ShownAuthor, VersionEntry};
-use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::Millis;
 use tempfile::TempDir;
 
 use super::*;
 use crate::mesh::survey::SurveyedVersion;
 
-/// The answers of all custodians.
+/// What all custodians answer.
 struct Script {
     /// The state of the key; `None` in an outage.
     state: Option<KeyState>,
@@ -75,28 +74,4 @@ async fn after_a_restart_the_stored_version_needs_the_custodians() {
             assert_eq!(gateway.encryption.current(&caller, KEY).await, Ok(VERSION), "it serves in an outage");
         }
     }
-}
-
-#[tokio::test]
-async fn a_value_in_memory_is_requested_again_once_its_root_is_replaced() {
-    let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
-    let scene = Scene::with_replies(move |_: u8, call: &str, _: &[u8]| {
-        call.ends_with("/gateway").then(|| sender.send(())).and(None)
-    });
-    let old = History::begin(scene.mesh).with_root(&[4, 5]);
-    let new = History { former: old.root.clone(), ..old.clone().with_root(&[1, 2, 3]) };
-    scene.show(Some(&new), Some(&new));
-    let folder = tempfile::tempdir().expect("a folder");
-    let objects = scene.start_gateway(folder.path()).objects;
-    let keyring = objects.custodians.keyring(&KEYRING).await.expect("the keyring");
-    let client = Arc::new(crate::memory::client("shop", ClientProtocol::Vault));
-    let caller = Caller { client, session: None, origin: None, shares_from: None };
-    for (root, can_end) in [(new.root(), false), (old.root(), true)] {
-        let version = SurveyedVersion { root: Some(root), ..SurveyedVersion::from(&version()) };
-        let wanted = objects.wanted(&keyring, KEY, &version).await.expect("its root");
-        assert_eq!(wanted.can_end, can_end);
-        objects.values.keep(&caller, &wanted, &SecretBytes::build(32, |_| {})).expect("a key");
-        assert!(objects.values.get(&caller, &wanted, ClientOperation::Decrypt).await.is_ok());
-    }
-    assert_eq!(tokio::time::timeout(WITHIN, requests.recv()).await, Ok(Some(())));
 }
