@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use keymesh_advisor::planner::{Answers, BreakingPoint, Failure, Operation, Plan};
+use keymesh_advisor::planner::{Answers, BreakingPoint, Failure, Plan};
+use keymesh_advisor::situation::{Operation, Verdict};
 use keymesh_wire::text;
 use serde_json::Value;
 
@@ -105,13 +106,16 @@ impl PlannedMesh {
             let (down, up) = self.split(&names);
             self.mesh.net.kill(&down);
             self.expect_releases(&up)?;
-            let changes = match self.plan.works(Operation::RightsChange, &names) {
-                true => {
-                    self.grant_role(&format!("auditor-{number}"))?;
-                    ", and a role is granted"
-                }
-                false => "",
-            };
+            let changes =
+                match self.plan.situation().without(|node| names.contains(&*node.name)).works(Operation::RightsChange)
+                    == Verdict::Yes
+                {
+                    true => {
+                        self.grant_role(&format!("auditor-{number}"))?;
+                        ", and a role is granted"
+                    }
+                    false => "",
+                };
             report.say(format!("{what} ({}): keys are released{changes}", self.mesh.net.names(&down).join(", ")));
             self.restart(&down)?;
         }

@@ -213,7 +213,7 @@ impl ApprovalOverview {
 
 /// Returns true if a policy of the tenant may require approvals.
 pub fn is_required(tenant: &PartialState) -> bool {
-    tenant.policies().values().flatten().any(|head| head.text.contains("approvals"))
+    keymesh_advisor::situation::reads_approvals(tenant.assume_loaded())
 }
 
 /// Returns the requests that lack approvals, and the nodes that did not answer, with the reasons.

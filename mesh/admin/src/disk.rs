@@ -5,10 +5,12 @@
 
 mod decide;
 mod key_status;
-mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::conditions::WantedErasure;
+use keymesh_advisor::disk_requests::{self, Requests};
+pub(crate) use keymesh_advisor::disk_requests::{DiskRequest, Note};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
@@ -18,12 +20,9 @@ use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{DocumentId, KeyId, NodeId, StatementId};
 
 pub use self::decide::{DEFAULT_LOAN, grant, lend};
+pub(crate) use self::key_status::about_key;
 #[doc(hidden)]
 pub use self::key_status::show_key;
-pub(crate) use self::key_status::{WantedErasure, about_key};
-pub(crate) use self::request::DiskRequest;
-pub(crate) use self::request::Note;
-use self::request::Requests;
 use crate::error::AdminError;
 use crate::session::clock;
 use crate::session::connect::{self, NodeSelection};
@@ -37,7 +36,7 @@ pub(crate) fn waiting(env: &Env, part: &PartialTenant) -> Result<Requests, Admin
         return Ok(Requests::default());
     }
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
-    Ok(request::all(&held.document, held.tenant(), &answers, clock::best(env)))
+    Ok(disk_requests::all(&held.document, held.tenant(), &answers, clock::best(env)))
 }
 
 /// Returns what the endorser of these proposals has to check about the disks that they grant.
@@ -46,7 +45,7 @@ pub(crate) fn checks(env: &Env, document: &Document, doors: &[Door], proposals: 
     let mut bodies = statements.filter_map(|statement| statement.body());
     let grants = bodies.any(|body| matches!(body, Body::SetOwner(_) | Body::LendKey(_) | Body::ReplaceAgents(_)));
     let Some(tenant) = document.tenant().filter(|_| grants) else { return Vec::new() };
-    request::all(document, tenant, &ask(env, tenant, doors, "").unwrap_or_default(), clock::best(env))
+    disk_requests::all(document, tenant, &ask(env, tenant, doors, "").unwrap_or_default(), clock::best(env))
         .checks_of(proposals)
 }
 
@@ -78,7 +77,7 @@ pub(crate) fn reported(env: &Env, part: &mut PartialTenant) -> Result<Reported, 
     };
     Ok(Reported {
         requests: answers.values().map(count).max().unwrap_or(0),
-        erasures: WantedErasure::all(part.tenant(), &answers, env.now()),
+        erasures: WantedErasure::all(part.tenant(), answers.values(), env.now()),
         unformatted: answers.into_values().flat_map(|answer| answer.unformatted).collect(),
     })
 }

@@ -46,7 +46,7 @@ pub struct Inbox {
     pub(crate) disks: Vec<DiskRequest>,
     /// Keys that nodes will erase although machines ask for them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    erasures: Vec<disk::WantedErasure>,
+    erasures: Vec<keymesh_advisor::conditions::WantedErasure>,
     /// The requests for disks that each pending proposal grants, until [`Inbox::read`] has passed them to it.
     #[serde(skip)]
     granted_disks: Vec<disk::Note>,

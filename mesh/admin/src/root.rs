@@ -28,7 +28,7 @@ use crate::error::AdminError;
 use crate::plan::Plan;
 use crate::report::final_rights::Awaited;
 use crate::report::hardware_terms::{self, HardwareTerms};
-use crate::report::layout::{self, Committee};
+use crate::report::layout;
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::roots::RootStatus;
 use crate::report::trust_report::layout::layout_text;
@@ -46,6 +46,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
 use crate::warning::WarningKind;
+use keymesh_advisor::situation::{Committee, Operation, Situation, parties};
 
 /// Proposes a root. Without committees in `texts`, chooses the custodians of the tenant's first root.
 pub fn create(
@@ -205,7 +206,7 @@ pub struct CreatedRoot {
 
 impl Render for CreatedRoot {
     fn text(&self, view: &View) -> String {
-        format!("{}\n\n{}", self.change.text(view), layout_text(&self.layout, view))
+        format!("{}\n\n{}", self.change.text(view), layout_text(&Situation::of_layout(&self.layout), view))
     }
 
     fn is_bad(&self) -> bool {
@@ -215,7 +216,8 @@ impl Render for CreatedRoot {
 
 /// Returns warnings about a valid layout that an admin should know before signing it.
 fn warnings(committees: &[Committee]) -> Vec<String> {
-    let say = |zones: Vec<String>, what: &str| match &zones[..] {
+    let situation = Situation::of_layout(committees);
+    let say = |operation, what: &str| match &situation.tolerance(operation).stopped_by_zones[..] {
         [] => None,
         [only] => Some(format!("the loss of {only} alone {what}")),
         several => Some(format!("the loss of any one of {} {what}", list_words(several))),
@@ -223,13 +225,13 @@ fn warnings(committees: &[Committee]) -> Vec<String> {
     let place = |place: usize| (committees.len() > 1).then_some(place);
     let irreplaceable =
         committees.iter().enumerate().filter_map(|(at, committee)| fault_tolerance::advice(committee, place(at)));
-    let shared = layout::custodians_of_several(committees);
+    let shared = parties::custodians_of_several(committees);
     let shared = (!shared.is_empty()).then(|| {
         format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
     });
-    let alone = layout::providers_that_open_alone(committees);
-    let fenced = layout::members_that(committees, |member| member.fenced);
-    let gone = layout::members_that(committees, |member| !member.placed);
+    let alone = parties::providers_that_open_alone(committees);
+    let fenced = parties::members_that(committees, |member| member.is_cloned());
+    let gone = parties::members_that(committees, |member| member.has_left());
     [
         (!gone.is_empty())
             .then(|| format!("{} left the tenant or the mesh, and cannot use a share", list_words(&gone))),
@@ -237,9 +239,9 @@ fn warnings(committees: &[Committee]) -> Vec<String> {
             format!("{} cannot use a share, because two machines used the same identity", list_words(&fenced))
         }),
         (!alone.is_empty()).then(|| format!("{} could open the root alone", list_words(&alone))),
-        say(layout::zones_that_stop_opening(committees), "stops every release that needs the custodians"),
-        say(layout::zones_that_stop_enrolment(committees), "stops new instances from being bound to their keys"),
-        say(layout::zones_that_delay_revocation(committees), "keeps revocations pending"),
+        say(Operation::BlindRelease, "stops every release that needs the custodians"),
+        say(Operation::Enrolment, "stops new instances from being bound to their keys"),
+        say(Operation::Revocation, "keeps revocations pending"),
         shared,
     ]
     .into_iter()
@@ -334,6 +336,7 @@ fn is_root_requested(tenant: &TenantState) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::situation::Hindrance;
     use keymesh_mesh::state::document::Pending;
 
     use super::*;
@@ -358,7 +361,7 @@ mod tests {
             warnings(committees).into_iter().filter(|warning| warning.contains("identity")).collect::<Vec<_>>()
         };
         assert!(about_fences(std::slice::from_ref(&fenced)).is_empty());
-        fenced.members[1].fenced = true;
+        fenced.members[1].hindrance = Some(Hindrance::Cloned);
         let expected = "n2 cannot use a share, because two machines used the same identity";
         assert_eq!(about_fences(&[fenced.clone(), fenced]), [expected]);
     }

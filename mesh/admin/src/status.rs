@@ -13,10 +13,12 @@ use std::time::Duration;
 use keymesh_advisor::conditions::list::{
     CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, UNFORMATTED_DISKS, UNNAMED_BACKUP, WAITING_DISKS,
 };
-use keymesh_advisor::conditions::{self, Finding, Hindrance, Releases, Severity, Surroundings, Survey, rules};
+use keymesh_advisor::conditions::{self, Finding, Releases, Severity, Survey, rules};
+use keymesh_advisor::names::of_all_nodes;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::list::Proposal;
-use keymesh_advisor::survival::{Reserves, Row};
+use keymesh_advisor::situation::losses::Row;
+use keymesh_advisor::situation::{Situation, Surroundings};
 use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
@@ -203,8 +205,10 @@ fn examine(
     let mut seen = reports::observations(&nodes);
     let (is_half_silent, mut in_doubt) = (2 * seen.doubtful.len() >= nodes.len(), BTreeSet::new());
     seen.doubtful = &reports::silent_but_connected(&nodes) - awaited;
-    let of_mesh = held.map(|held| (held.document.id(), Reserves::of_mesh(held.mesh(), &around).rows(&seen)));
-    let of_tenants = tenants.read.iter().map(|read| (read.state.id().into(), read.reserves.rows(&seen)));
+    let observed = |read: &CheckedTenant| read.situation.clone().observing(&seen);
+    let of_mesh =
+        held.map(|held| (held.document.id(), Situation::of_mesh(held.mesh(), &around).observing(&seen).rows()));
+    let of_tenants = tenants.read.iter().map(|read| (read.state.id().into(), observed(read).rows()));
     let rows: Vec<_> = of_mesh.into_iter().chain(of_tenants).collect();
     found.extend(losses::compare_with_earlier(env, &rows));
     let losses = Losses::new(&rows, places.tenants.len().saturating_sub(tenants.read.len()));
@@ -212,7 +216,7 @@ fn examine(
     let mut releases = reports::releases(&nodes, &places, &read, &found);
     for (tenant, (_, releases)) in places.tenants.keys().zip(&mut releases) {
         let read = tenants.read.iter().find(|read| read.state.id() == *tenant);
-        if !seen.doubtful.is_empty() && read.map_or(is_half_silent, |read| read.reserves.are_releases_in_doubt(&seen)) {
+        if !seen.doubtful.is_empty() && read.map_or(is_half_silent, |read| observed(read).are_releases_in_doubt()) {
             in_doubt.clone_from(&seen.doubtful);
             *releases = Releases::Unknown.max(*releases);
         }
@@ -225,6 +229,7 @@ fn examine(
         awaits_admission: held.is_some_and(|held| held.mesh().nodes.is_empty()) && !survey.awaited.is_empty(),
         first_tenant: held.filter(|_| places.tenants.is_empty()).map(|held| first_tenant(held.mesh())),
         is_restoring,
+        cancellation: tenants.read.iter().flat_map(|read| &read.erasures).find_map(|erasure| erasure.cancel.clone()),
         approval: waiting.command(),
         tenant: tenants
             .read
@@ -268,9 +273,9 @@ fn answer(releases: &[(String, Releases)], conditions: &[ConditionReport]) -> St
 /// Returns what the mesh's document and the nodes' reports say about the nodes.
 pub(crate) fn surroundings(env: &Env, mesh: Option<&FetchedDocument>, nodes: &[NodeReport]) -> Surroundings {
     let mut around = reports::surroundings(nodes, node_names(env, mesh), env.now());
-    // Removed nodes stay connected while they vote.
-    let removed = mesh.into_iter().flat_map(|held| held.mesh().former.keys());
-    around.hindered.extend(removed.map(|node| (*node, Hindrance::NotServing)));
+    let members = mesh.map(FetchedDocument::mesh);
+    let all = mesh.into_iter().flat_map(|held| of_all_nodes(&held.document).into_keys());
+    around.removed = all.filter(|node| members.is_some_and(|mesh| !mesh.nodes.contains_key(node))).collect();
     around
 }
 
@@ -389,7 +394,7 @@ impl<T> Tenants<T> {
 struct CheckedTenant {
     state: Arc<PartialState>,
     summary: Summary,
-    reserves: Reserves,
+    situation: Situation,
     /// The number of proposals that lack endorsements, but should get none.
     outdated: usize,
     findings: Vec<Finding>,
@@ -397,7 +402,7 @@ struct CheckedTenant {
     forgotten: Option<String>,
     /// The number of requests for disks.
     disks: usize,
-    erasures: Vec<disk::WantedErasure>,
+    erasures: Vec<conditions::WantedErasure>,
 }
 
 impl CheckedTenant {
@@ -412,8 +417,8 @@ impl CheckedTenant {
         let waiting = approval::is_required(&*state).then(|| approval::reported(env, &part).ok()).flatten();
         let around = reports::in_tenant(around, nodes, state.id());
         let mut summary =
-            part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets().with_reserves())?;
-        let reserves = summary.reserves.take().ok_or_else(excerpts::insufficient)?;
+            part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets().with_situation())?;
+        let situation = summary.situation.take().ok_or_else(excerpts::insufficient)?;
         let outdated = match part.whole_document() {
             Some(document) => waiting::count_outdated(document, Proposal::all(document)),
             // Nodes refuse this excerpt if a proposal is outdated.
@@ -425,7 +430,7 @@ impl CheckedTenant {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();
             findings.extend(Finding::about(state.assume_loaded(), LOCKED_OUT, details));
         }
-        if reserves.do_new_disks_wait(&reports::observations(nodes)) {
+        if situation.clone().observing(&reports::observations(nodes)).do_new_disks_wait() {
             findings.extend(Finding::about(state.assume_loaded(), WAITING_DISKS, String::new()));
         }
         let disk::Reported { requests: disks, erasures, unformatted } = disk::reported(env, &mut part)?;
@@ -436,7 +441,7 @@ impl CheckedTenant {
             forgotten: denials.missing_in_tenant(env, &mut part)?,
             state,
             summary,
-            reserves,
+            situation,
             outdated,
             findings,
         })

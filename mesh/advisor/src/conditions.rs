@@ -12,7 +12,8 @@
 //! | [`Check::Node`] | what a node knows about itself | each node |
 //! | [`Check::Mesh`] | the state of the mesh's document | each node, `keymesh status` |
 //! | [`Check::Tenant`] | the state of a tenant's document | each node with the tenant, the console, `keymesh status` |
-//! | [`Check::Keys`] | the same, for functions that read all keys | the same, but nodes call it less often |
+//! | [`Check::Situation`] | the same, with the tenant's [`Situation`] | the same |
+//! | [`Check::Keys`] | the state, for functions that read all keys | the same, but nodes call it less often |
 //! | [`Check::Limit`] | no function, but the limit of a tenant that is nearly used up | each node with the tenant |
 //! | [`Check::Survey`] | a comparison of all nodes' answers | `keymesh status` |
 //!
@@ -26,9 +27,8 @@
 
 mod backup_failure;
 mod backups;
-pub(crate) mod custody;
+mod custody;
 mod fleets;
-mod hindrance;
 mod keys;
 pub mod list;
 mod lost_roots;
@@ -39,28 +39,29 @@ mod releases;
 pub mod rules;
 mod survey;
 mod tenant;
+mod wanted_erasures;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use keymesh_mesh::replica::{Limit, LimitStatus};
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{MeshState, TenantState};
 use keymesh_wire::api::ConditionStatus;
-use keymesh_wire::ids::{NodeId, RootId, TenantId};
-use keymesh_wire::printable::{count, list_words, shell_word};
+use keymesh_wire::ids::TenantId;
+use keymesh_wire::printable::{count, shell_word};
 use keymesh_wire::suite::Level;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::Millis;
 
 pub use backup_failure::{BackupFailure, FailureCause};
 pub use backups::{BackupProgress, of_backups};
-pub use custody::{CommitteeHealth, committees};
-pub use hindrance::Hindrance;
 pub use list::{CONDITIONS, LOST_ROOT};
-pub use lost_roots::{is_given_up, is_lost};
 pub use node::{DiskFacts, NodeFacts, is_cut_off};
 pub use node_custody::{NodeCustody, lacks_a_share, missing_shares};
 pub use releases::{Releases, Stops, answer};
 pub use survey::Survey;
+pub use wanted_erasures::WantedErasure;
+
+use crate::situation::{Operation, Part, Situation, Surroundings, is_lost};
 
 /// The place of a tenant's name in a remedy.
 const TENANT: &str = "TENANT";
@@ -126,50 +127,11 @@ pub enum Check {
     Node(fn(&NodeFacts) -> Option<String>),
     Mesh(fn(&MeshState, &Surroundings) -> Option<String>),
     Tenant(fn(&TenantState, &Surroundings) -> Option<String>),
+    Situation(fn(&TenantState, &Situation) -> Option<String>),
     Keys(fn(&TenantState, &Surroundings) -> Option<String>),
     Limit(Limit),
     /// Each entry is a finding of its own.
     Survey(fn(&Survey) -> Vec<String>),
-}
-
-/// What the state of a document does not contain.
-#[derive(Debug, Clone, Default)]
-pub struct Surroundings {
-    pub now: WallTime,
-    /// The nodes that answer, directly or through others.
-    pub up: BTreeSet<NodeId>,
-    /// The names of the mesh's nodes.
-    pub names: BTreeMap<NodeId, String>,
-    /// Why nodes do not answer, as far as that is known.
-    pub reasons: BTreeMap<NodeId, String>,
-    /// Custodians that lack their share of a root, as far as that is known.
-    pub without_share: BTreeSet<(NodeId, RootId)>,
-    /// Nodes that cannot use their key of a hardware term, as far as that is known.
-    pub without_token: BTreeSet<NodeId>,
-    /// Tenants for which a release on this node got no lease or too few partials. Only nodes know that.
-    pub without_lease: BTreeSet<TenantId>,
-    /// Tenants whose policies refused machines at this node that got the same keys before. Only nodes know that.
-    pub locked_out: BTreeSet<TenantId>,
-    /// The time up to which a continuous backup has everything of each node, as far as that is known.
-    pub backed_up: BTreeMap<NodeId, WallTime>,
-    /// The levels of the software of nodes that answer, as far as they are known.
-    pub levels: BTreeMap<NodeId, Level>,
-    /// Nodes that answer but do nothing for the tenant that is checked, as far as that is known.
-    pub hindered: BTreeMap<NodeId, Hindrance>,
-}
-
-impl Surroundings {
-    /// Returns the name of a node, or the start of its id.
-    fn name(&self, node: &NodeId) -> String {
-        self.names.get(node).cloned().unwrap_or_else(|| format!("who_{}…", node.short()))
-    }
-
-    /// Returns the names of nodes as a list.
-    pub fn name_all<'n>(&self, nodes: impl IntoIterator<Item = &'n NodeId>) -> String {
-        let mut names: Vec<String> = nodes.into_iter().map(|node| self.name(node)).collect();
-        names.sort();
-        list_words(&names)
-    }
 }
 
 /// The part of a mesh that a finding is about.
@@ -306,8 +268,16 @@ pub fn of_mesh(mesh: &MeshState, around: &Surroundings) -> Vec<Finding> {
 
 /// Returns the conditions that follow from a tenant's document, except those that need all keys.
 pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
-    let subject = Subject::Tenant(tenant.tenant);
-    find(&subject, |check| if let Check::Tenant(check) = check { check(tenant, around) } else { None })
+    let situation = Situation::of_tenant(tenant, around);
+    find(&Subject::Tenant(tenant.tenant), |check| in_tenant(check, tenant, around, &situation))
+}
+
+fn in_tenant(check: &Check, tenant: &TenantState, around: &Surroundings, situation: &Situation) -> Option<String> {
+    match check {
+        Check::Tenant(check) => check(tenant, around),
+        Check::Situation(check) => check(tenant, situation),
+        Check::Node(_) | Check::Mesh(_) | Check::Keys(_) | Check::Limit(_) | Check::Survey(_) => None,
+    }
 }
 
 /// Returns true if a condition says whether a tenant's machines get keys now, and follows from its document and the nodes that
@@ -315,15 +285,16 @@ pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
 pub fn decides_releases(condition: &Condition) -> bool {
     let decides = condition.stops.is_some() || condition.code == list::NO_ROOT;
     decides
-        && matches!(condition.check, Check::Tenant(_))
+        && matches!(condition.check, Check::Tenant(_) | Check::Situation(_))
         && ![list::NO_LEASE, list::LOCKED_OUT].contains(&condition.code)
 }
 
 /// Returns the conditions of a tenant that [decide about its releases](decides_releases).
 pub fn of_releases(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
+    let situation = Situation::of_tenant(tenant, around);
     let found = CONDITIONS.iter().filter(|condition| decides_releases(condition)).filter_map(|condition| {
-        let Check::Tenant(check) = condition.check else { return None };
-        Some(Finding { condition, subject: Subject::Tenant(tenant.tenant), details: check(tenant, around)? })
+        let details = in_tenant(&condition.check, tenant, around, &situation)?;
+        Some(Finding { condition, subject: Subject::Tenant(tenant.tenant), details })
     });
     found.collect()
 }
@@ -334,19 +305,27 @@ pub fn of_keys(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
     find(&subject, |check| if let Check::Keys(check) = check { check(tenant, around) } else { None })
 }
 
-/// Returns the condition under which the custodians of one root do not open it. It ignores hardware terms.
-pub fn of_root(tenant: &TenantState, root: &Root, around: &Surroundings) -> Option<Finding> {
-    let frozen = || Finding::about(tenant, list::SUSPENDED_CUSTODY, tenant::frozen(root, around)?);
-    if lost_roots::is_lost(tenant, &root.id) {
+/// Returns the condition under which a kind of release fails for a key under this root. It ignores hardware terms, because a
+/// part of a tenant does not show their nodes.
+pub fn of_release(tenant: &TenantState, root: &Root, release: Operation, around: &Surroundings) -> Option<Finding> {
+    if is_lost(tenant, &root.id) {
         let code = if root.replaced_by.is_some() { list::LOST_VERSIONS } else { LOST_ROOT };
         return Finding::about(tenant, code, format!("root {}", root.id));
     }
-    frozen().or_else(|| Finding::about(tenant, list::TOO_FEW_CUSTODIANS, custody::shortfall(tenant, root, around)?))
-}
-
-/// Returns the condition under which no node can release a tenant's leased keys.
-pub fn of_lessees(tenant: &TenantState, around: &Surroundings) -> Option<Finding> {
-    Finding::about(tenant, list::NO_LESSEE, custody::missing_lessees(tenant, around)?)
+    if let Some(details) = tenant::frozen(root, around) {
+        return Finding::about(tenant, list::SUSPENDED_CUSTODY, details);
+    }
+    let situation = Situation::of_root(tenant, root, around);
+    // Lessees come first, so that a caller can ask about them without the custodians.
+    situation.needs(release).into_iter().rev().filter(|need| need.spare().is_none()).find_map(|need| {
+        let code = match need.part {
+            Part::Committee(..) if release == Operation::ApprovedRelease => list::UNCOUNTED_APPROVALS,
+            Part::Committee(..) => list::TOO_FEW_CUSTODIANS,
+            Part::Lessees => list::NO_LESSEE,
+            Part::Token(..) | Part::Voters | Part::Writers => return None,
+        };
+        Finding::about(tenant, code, custody::describe(&situation, &need))
+    })
 }
 
 /// Returns the condition of a tenant in which these machines refuse to format a disk.

@@ -9,11 +9,13 @@
 //! |---|---|
 //! | What do `keymesh status`, `/healthz`, metrics, alerts and the console report? | [`conditions`] |
 //! | Which nodes does a new mesh need, and which failures does it survive? | [`planner`] |
-//! | Which losses does a mesh survive now, and after a decision? | [`survival`] |
+//! | What works now, after a decision or after a loss, and who could open a root? | [`situation`] |
 //! | What would a policy change, and why is a request refused? | [`policy`], [`outlook`] |
 //! | Who can get a key? | [`access`] |
 //! | Who would have got a key in the past? | [`history`] |
 //! | Did a recorded request end with a key? | [`requests`] |
+//! | Whose audit logs are missing? | [`former_nodes`] |
+//! | Which machines wait for a decision about a disk? | [`disk_requests`] |
 //! | Who can enrol in a fleet, and what prevents that? | [`fleets`] |
 //! | Which proposals wait, what do they contain, and can they still act? | [`proposal`] |
 //! | What does a decision do, and what should its author and approvers know? | [`assessment`] |
@@ -25,9 +27,11 @@ pub mod access;
 mod access_changes;
 pub mod assessment;
 pub mod conditions;
+pub mod disk_requests;
 pub mod effects;
 pub mod expiry;
 pub mod fleets;
+pub mod former_nodes;
 pub mod history;
 pub mod materialise;
 pub mod names;
@@ -41,7 +45,7 @@ pub mod proposal;
 pub mod published_roots;
 pub mod requests;
 pub mod root_options;
-pub mod survival;
+pub mod situation;
 pub mod token_rules;
 pub mod trust_basis;
 pub mod words;

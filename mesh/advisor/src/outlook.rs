@@ -11,10 +11,12 @@ use keymesh_mesh::custody::openings::OpeningCounts;
 use keymesh_mesh::release::{
     Assume, Attestation, RefusalReason, ReleaseRequest, RequestHistory, refusal, required_approvals,
 };
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{ApprovalDecision, Opening};
 use keymesh_mesh::view::TenantView;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::CustodyClass;
+use keymesh_wire::body::Verdict;
 use keymesh_wire::ids::{BlobHash, KeyId, NodeId, PrincipalId, RequestId, StatementId};
 use keymesh_wire::time::WallTime;
 
@@ -30,6 +32,8 @@ pub struct Outlook {
     pub approvals: usize,
     /// True if approvers permitted only the request that waits, so that nodes refuse every other one.
     pub is_for_one_request: bool,
+    /// True if it needs approvals whose openings the custodians have to count.
+    pub is_counted: bool,
     /// The missing approvals, if a refused request lacks nothing else.
     pub missing: Option<MissingApprovals>,
     /// Nodes that refuse the request because approvals are used up there.
@@ -64,6 +68,12 @@ impl ApprovalLogs {
         records.into_iter().for_each(|record| openings.record(record));
         Self { complete: complete.into_iter().collect(), openings }
     }
+}
+
+/// Returns the approvers who have denied a release. Until that ends, approvals have no effect.
+pub fn denied_by(tenant: &TenantState, agent: PrincipalId, key: KeyId, now: WallTime) -> Vec<PrincipalId> {
+    let said = tenant.approvals.get(&(agent, key)).into_iter().flat_map(|said| said.iter());
+    said.filter(|(_, said)| said.verdict == Verdict::Deny && said.until > now).map(|(who, _)| *who).collect()
 }
 
 /// Returns true if the nodes would release a key to an agent's volume.
@@ -108,6 +118,7 @@ pub fn outlook_for_client(
         without_receipt: None,
         approvals: request.approvals(&counted),
         is_for_one_request: false,
+        is_counted: false,
         missing: None,
         used_up: BTreeSet::new(),
         unknown: BTreeSet::new(),
@@ -120,6 +131,7 @@ pub fn outlook_for_client(
         return outlook;
     }
     if let Some(because) = other.refusal(true, &[]).filter(|_| !limited.is_empty()) {
+        outlook.is_counted = true;
         let available = || limited.iter().filter(|decision| logs.openings.is_available(decision));
         counted = available().map(|decision| decision.statement).collect();
         let link = link.filter(|link| available().any(|decision| decision.request == Some(*link)));

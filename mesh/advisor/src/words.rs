@@ -136,3 +136,8 @@ pub fn awaited_backup(tenant: &TenantState, now: WallTime) -> String {
 
 /// The consequence of keys that wait for no backup.
 pub const PRICE_OF_NO_BACKUP: &str = "a disaster can then lose new keys, and all data that they protect";
+
+/// Returns the machine's part of an instance id, as in the cloud's console.
+pub fn machine(instance: &str) -> &str {
+    instance.rsplit(':').next().unwrap_or(instance)
+}

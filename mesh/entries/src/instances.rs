@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use keymesh_advisor::fleets::former_members;
+pub use keymesh_advisor::words::machine;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Claim, Denial, Enrolment, is_same_instance};
 use keymesh_wire::entries::{ClaimEntry, DenialStatus, InstanceEntry, InstanceQuery, Page};
@@ -70,11 +71,6 @@ pub fn page(state: &TenantState, query: &InstanceQuery) -> Result<Page<InstanceE
 
 fn standing(denial: &Denial) -> DenialStatus {
     if denial.effective { DenialStatus::Effective } else { DenialStatus::Pending }
-}
-
-/// Returns the last part of an instance's id, which the cloud's console shows.
-pub fn machine(id: &str) -> &str {
-    id.rsplit(':').next().unwrap_or_default()
 }
 
 /// Returns true if a text is an instance's id, or the last part of it, with at most a few wrong characters.

@@ -268,13 +268,13 @@ reasons! {
         "have an admin set one with `keymesh policy set`";
     NoPermit = "no-permit":
         "no rule of the policy gives this key to this machine",
-        "have an admin change the policy; `keymesh policy explain` shows which rule decides";
+        "have an admin run `keymesh why`, which names the rule, or the decision that the machine waits for";
     Forbidden = "forbidden":
         "a rule of the policy forbids this key to this machine",
-        "have an admin change the policy; `keymesh policy explain` shows which rule decides";
+        "have an admin run `keymesh why`, which names the rule, or the decision that the machine waits for";
     PolicyError = "policy-error":
         "a policy for this key has an error, so it permits nothing",
-        "have an admin change the policy; `keymesh policy explain` shows which rule decides";
+        "have an admin run `keymesh why`, which names the rule, or the decision that the machine waits for";
     AwaitsApproval = "awaits-approval":
         "approvers have to approve this release first",
         "have them run `keymesh approve`; the console lists the request under Pending";

@@ -174,7 +174,7 @@ fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
     tool.output(0, &["role", "grant", &format!("bob={}", admin().principal()), "approver"]);
     eventually("an approval", || tool.run(&["approval", "approve", "i-101"]).status.success().then_some(()));
     acme.released(&mesh, 2, &agent);
-    browser.shows("/pending", "No machine waits.");
+    browser.shows("/pending", "No machine waits for an approval.");
     assert_eq!(tool.json(&["approval", "list"])["waiting"], serde_json::json!([]));
 
     browser.shows("/rights", "<table id=\"operators\">");

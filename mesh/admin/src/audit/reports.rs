@@ -9,7 +9,6 @@
 mod access;
 pub mod changes;
 mod destroyed;
-pub(crate) mod former_nodes;
 mod html;
 mod instances;
 mod keys;
@@ -25,6 +24,7 @@ use changes::ChangeEntries;
 use destroyed::DestroyedEntries;
 use html::{Mark, Zone};
 use instances::InstanceEntries;
+use keymesh_advisor::former_nodes;
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::time::{Millis, WallTime};
 use keys::KeyEntries;

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::conditions::is_lost;
 use keymesh_advisor::proposal::list::Proposal;
+use keymesh_advisor::situation::is_lost;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, CommitteeSpec};
 use keymesh_wire::ids::StatementId;

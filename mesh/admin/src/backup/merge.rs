@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use data_encoding::HEXLOWER;
-use keymesh_advisor::conditions::is_given_up;
+use keymesh_advisor::situation::is_given_up;
 use keymesh_client::holder::HolderSecret;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::backup::Record;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use keymesh_advisor::conditions::is_given_up;
+use keymesh_advisor::situation::is_given_up;
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};

@@ -22,7 +22,7 @@ use crate::text::format::{list_words, printable};
 use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::words::machine;
-use super::request::{DiskRequest, Want};
+use keymesh_advisor::disk_requests::{DiskRequest, Want};
 
 /// The length of a loan unless admins name another.
 pub const DEFAULT_LOAN: Millis = Millis::seconds(8 * 3600);

@@ -1,17 +1,15 @@
 //! Who else has a key or asks for it: its loans, the requests that wait, and the rule that can move it.
 
-use std::collections::BTreeMap;
-
+use keymesh_advisor::disk_requests;
 use keymesh_advisor::fleets::rule_in_words;
-use keymesh_advisor::partial_state::PartialState;
 use keymesh_wire::body::{KeyState, Loan, fleet_of_launcher};
-use keymesh_wire::disks::{DiskReport, DiskRequests, SeenClaim};
+use keymesh_wire::disks::{DiskReport, SeenClaim};
 use keymesh_wire::envelope::Verified;
-use keymesh_wire::ids::{KeyId, NodeId};
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::ids::KeyId;
+use keymesh_wire::time::Millis;
 use serde::Serialize;
 
-use super::{DiskRequest, ask, request};
+use super::{DiskRequest, ask};
 use crate::error::AdminError;
 use crate::report::keys::KeyReport;
 use crate::session::clock;
@@ -20,10 +18,8 @@ use crate::session::env::Env;
 use crate::session::partial_tenant::{self, PartialTenant, excerpts};
 use crate::text::Render;
 use crate::text::format::printable;
-use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::view::View;
-use crate::text::words::machine;
 use crate::{fleet, key};
 
 /// The result of `keymesh key show`.
@@ -46,18 +42,6 @@ pub(crate) struct Interest {
     loans: Vec<Loan>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<DiskRequest>,
-}
-
-/// A key that nodes will erase although a machine asks for it.
-#[derive(Debug, Clone, Serialize)]
-pub(crate) struct WantedErasure {
-    key: KeyId,
-    path: String,
-    /// The machine that asked, according to one node.
-    instance: String,
-    erase_after: WallTime,
-    /// The command that cancels it, while that is possible.
-    cancel: Option<String>,
 }
 
 /// Describes a key. Only users who may read the whole tenant see its loans, its requests and the rule.
@@ -87,42 +71,8 @@ pub(crate) fn about_key(env: &Env, part: &PartialTenant, key: KeyId) -> Result<O
     let loans = tenure.into_iter().flat_map(|tenure| &tenure.loans).filter(|(_, until)| now < **until);
     Ok(Some(Interest {
         loans: loans.map(|(borrower, until)| Loan::new(key, borrower.clone(), *until)).collect(),
-        requests: request::all(&held.document, held.tenant(), &answers, now).for_key(&key),
+        requests: disk_requests::all(&held.document, held.tenant(), &answers, now).for_key(&key),
     }))
-}
-
-impl WantedErasure {
-    /// Returns those among the loaded keys.
-    pub(super) fn all(tenant: &PartialState, answers: &BTreeMap<NodeId, DiskRequests>, now: WallTime) -> Vec<Self> {
-        let asked: BTreeMap<&KeyId, &String> = answers.values().flat_map(|answer| &answer.doomed).collect();
-        let erasures = asked.into_iter().filter_map(|(key, instance)| {
-            let (erase_after, path) = (tenant.loaded_keys().get(key)?.erase_after?, key_path(tenant, key));
-            let cancel = tenant
-                .can_cancel_erasure(erase_after, now)
-                .then(|| format!("keymesh key destroy {path} --cancel --tenant {}", tenant.name()));
-            (!tenant.is_erasure_final(erase_after, now)).then(|| Self {
-                key: *key,
-                path,
-                instance: instance.clone(),
-                erase_after,
-                cancel,
-            })
-        });
-        erasures.collect()
-    }
-
-    pub(crate) fn describe(&self) -> String {
-        let Self { path, instance, erase_after, cancel, .. } = self;
-        let remedy = match cancel {
-            Some(command) => format!("admins can still keep it: {command}"),
-            None => "it is too late to cancel that, so copy the data of open volumes".to_owned(),
-        };
-        printable(&format!(
-            "{} has asked for {path}, which nodes erase after {}; {remedy}",
-            machine(instance),
-            moment(*erase_after)
-        ))
-    }
 }
 
 impl Render for KeyStatus {

@@ -1,8 +1,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::{self, Surroundings};
+use keymesh_advisor::conditions;
 use keymesh_advisor::fleets::Obstacle;
 use keymesh_advisor::outlook::{ApprovalLogs, outlook};
+use keymesh_advisor::situation::Surroundings;
 use keymesh_clouds::{KeyType, Signer};
 use keymesh_documents::{NODES, grant, who};
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};

@@ -9,6 +9,7 @@ mod owners;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::former_nodes;
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_entries::revocations::effective_since;
 use keymesh_mesh::state::authority::Rule;
@@ -24,7 +25,6 @@ use serde::Serialize;
 
 use self::owners::Owners;
 use super::destroy_many::{self, Doomed, MAX_KEYS};
-use crate::audit::reports::former_nodes;
 use crate::audit::reports::request_log::{Request, RequestFilter, RequestLog};
 use crate::audit::reports::sources::Sources;
 use crate::error::{AdminError, ErrorKind};

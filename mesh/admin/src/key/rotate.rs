@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use keymesh_advisor::conditions::is_lost;
+use keymesh_advisor::situation::is_lost;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, RotationDue};
 use keymesh_wire::body::{Body, GenerationRef, KeyState, NewVersion, Role, Scope};

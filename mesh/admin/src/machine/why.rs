@@ -240,7 +240,7 @@ fn explained(
     }
     // A volume keeps its version of the key.
     let version = last.filter(|last| last.receipt.is_some()).and_then(|last| last.version);
-    match service.outage(env, part, explanation.key(), version)? {
+    match service.outage(env, part, (explanation.key(), version), explanation.is_counted)? {
         Some(Outage { lease: Some(lease), why, .. }) => explanation.add_notes([vec![lease], why].concat()),
         Some(Outage { lease: None, because, why, next }) => explanation.add_obstacle(because, why, next),
         None => {}

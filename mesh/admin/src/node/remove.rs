@@ -1,21 +1,20 @@
 //! Removes nodes, and says which of them still have votes or shares.
 //!
-//! It refuses a removal after which the mesh or a tenant could decide nothing, because nobody could undo that.
+//! It refuses a removal that stops releases, or after which the mesh or a tenant could decide nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use keymesh_advisor::root_options;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{NodeId, StatementId};
-use keymesh_wire::quorum::Quorum;
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan};
-use crate::report::layout::Committee;
 use crate::report::removed_nodes::{keep_running, lacking_ciphertexts};
 use crate::report::{fault_tolerance, trust_report, waiting_for};
 use crate::session::change_set::{BaseState as _, ChangeSet, SubmitReport};
@@ -27,6 +26,7 @@ use crate::session::tenant_lookup::{OwnTenant, own_tenants};
 use crate::session::{lost_redundancy, presence};
 use crate::text::format::{list_words, printable};
 use crate::warning::WarningKind;
+use keymesh_advisor::situation::{Operation, Situation, Stop, Surroundings};
 
 /// Time that the command waits until removed nodes have lost their votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -143,7 +143,7 @@ pub(crate) fn ensure_endorsable(
     Ok(())
 }
 
-/// Returns an error if the nodes that stay could not decide about the mesh, or open or change a root, although they can now.
+/// Returns an error if the nodes that stay could not decide about the mesh, release keys or change a root, although they can now.
 fn ensure_others_can_decide(
     env: &Env,
     mesh: &FetchedDocument,
@@ -156,42 +156,26 @@ fn ensure_others_can_decide(
             .hint("admit other nodes first: keymesh node admit"));
     }
     let all: BTreeSet<NodeId> = state.nodes.keys().chain(state.former.keys()).copied().collect();
-    let running = presence::running(env, mesh, &all)?;
-    let voters: Vec<NodeId> = mesh.document.voters().into_iter().flat_map(|committee| committee.members).collect();
-    let to_agree = |voters: &[NodeId]| Quorum::of_voters(voters.len()).to_agree();
+    let around =
+        Surroundings { up: presence::running(env, mesh, &all)?.into_keys().collect(), ..Surroundings::default() };
+    let removals = Vec::from_iter(gone.iter().copied().map(Body::RemoveNode));
     // If no voter stays, other members vote.
-    if !voters.iter().all(|voter| gone.contains(voter)) && stops(&voters, gone, &running, to_agree) {
+    let before = Situation::of_mesh(state, &around);
+    if before.after(&removals).new_shortfall(&before, Operation::RightsChange).is_some() {
         return Err(AdminError::usage("too few of the other nodes that vote on changes of the mesh answer")
             .hint("start them, or remove those first; see `keymesh mesh voters`"));
     }
-    for (name, read) in tenants {
-        // The command reports tenants that it cannot read.
-        let Ok(read) = read else { continue };
+    // The command reports tenants that it cannot read.
+    for (name, read) in tenants.iter().filter_map(|(name, read)| Some((name, read.as_ref().ok()?))) {
         let tenant = read.held.tenant();
-        let names = principal_names(env, tenant);
-        for root in tenant.kept_roots() {
-            let is_stopped = |committee: &Committee| {
-                let able = committee.members.iter().filter(|member| member.can_contribute());
-                let able = Vec::from_iter(able.map(|member| member.node));
-                let falls_below = |needed: usize| stops(&able, gone, &running, |_| needed);
-                // The custodians of a retired root only open keys.
-                falls_below(committee.quorum().to_open()) || !root.retired && falls_below(committee.quorum().to_agree())
-            };
-            let Some(place) = trust_report::layout_of(root, tenant, &names).iter().position(is_stopped) else {
-                continue;
-            };
-            let remedy = match root.replaced_by {
-                Some(_) => format!("its replaced root still needs them: keymesh root replace --status --tenant {name}"),
-                None => format!(
-                    "first give its root to other nodes: keymesh root reshare --tenant {name}{}",
-                    root_options::of(tenant, root, place)
-                ),
-            };
-            let theft =
-                format!("if a node was stolen, first run: keymesh tenant displace NODE --force --tenant {name}");
-            return Err(AdminError::usage(format!("too few custodians of tenant {name} would be left"))
-                .hint(remedy)
-                .hint(theft));
+        let removed = Surroundings::of_document(tenant, &principal_names(env, tenant)).removed;
+        let before = Situation::of_tenant(tenant, &Surroundings { removed, ..around.clone() });
+        let operations = before.releases().chain([Operation::OldRelease, Operation::ShareChange]);
+        let option = format!(" --tenant {}", shell_word(name));
+        if let Some(stop) = Stop::by(tenant, &before, &removals, operations) {
+            return Err(AdminError::usage(format!("too few {} of tenant {name} would be left", stop.nodes()))
+                .hint(stop.remedy(&option))
+                .hint(format!("if a node was stolen, first run: keymesh tenant displace NODE --force{option}")));
         }
     }
     Ok(())
@@ -210,20 +194,6 @@ fn warn_of_missing_ciphertexts(env: &Env, gone: &BTreeSet<NodeId>) {
         );
         env.warn(WarningKind::LossOfKeys, warning);
     }
-}
-
-/// Returns true if enough `members` run to decide now, but not without those that are `gone`. `needed` returns how many of
-/// a set are enough.
-fn stops(
-    members: &[NodeId],
-    gone: &BTreeSet<NodeId>,
-    running: &BTreeMap<NodeId, String>,
-    needed: impl Fn(&[NodeId]) -> usize,
-) -> bool {
-    let can_decide =
-        |nodes: &[NodeId]| nodes.iter().filter(|node| running.contains_key(*node)).count() >= needed(nodes);
-    let left: Vec<NodeId> = members.iter().copied().filter(|node| !gone.contains(node)).collect();
-    can_decide(members) && !can_decide(&left)
 }
 
 /// Waits until the removed nodes have lost their votes, unless more operators have to agree, and says which is the case.
@@ -308,21 +278,5 @@ mod tests {
             "node-remove",
             &RemovedNode { node: NodeId::from_bytes([1; 32]), name: "n1".into(), shares: 1 },
         );
-    }
-
-    #[test]
-    fn a_removal_must_not_stop_those_that_stay() {
-        let node = |number: u8| NodeId::from_bytes([number; 32]);
-        let members = [1, 2, 3].map(node);
-        let stops = |gone: &[u8], running: &[u8]| {
-            let gone = gone.iter().copied().map(node).collect();
-            let running = running.iter().map(|number| (node(*number), String::new())).collect();
-            stops(&members, &gone, &running, |_| 2)
-        };
-        assert!(!stops(&[3], &[1, 2, 3]));
-        assert!(stops(&[2, 3], &[1, 2, 3]));
-        assert!(stops(&[3], &[2, 3]), "n1 does not run");
-        assert!(!stops(&[1], &[2, 3]), "n1 is lost");
-        assert!(!stops(&[3], &[3]), "nothing can be decided now either");
     }
 }

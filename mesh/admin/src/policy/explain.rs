@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use keymesh_advisor::access::{Machines, clients_for, heirs};
 use keymesh_advisor::fleets::former_members;
-use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, outlook_for_client};
+use keymesh_advisor::outlook::{ApprovalLogs, MissingApprovals, Outlook, denied_by, outlook_for_client};
 use keymesh_advisor::policy::draft::{Draft, with_drafts};
 use keymesh_advisor::policy::explain::{Change, Explanation, PolicyAnswer, PolicyExplanation};
 use keymesh_entries::excerpts::machines::{Holder, MachineExcerpt, RevocationExcerpt};
@@ -18,7 +18,7 @@ use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Root, RootState};
 use keymesh_wire::audit::{AuditRecord, Outcome};
-use keymesh_wire::body::{KeyState, Scope, Verdict};
+use keymesh_wire::body::{KeyState, Scope};
 use keymesh_wire::ids::{KeyId, NodeId, StatementId};
 use keymesh_wire::reason::Reason;
 use serde::Serialize;
@@ -60,11 +60,19 @@ struct Answer {
     explanation: Option<Explanation>,
     /// Other facts with which the policies would permit the release.
     ways: Vec<Vec<Change>>,
+    is_counted: bool,
 }
 
 impl Answer {
     fn new(kind: &'static str, why: String, next: impl IntoIterator<Item = String>) -> Self {
-        Self { kind, why: vec![why], next: next.into_iter().collect(), explanation: None, ways: Vec::new() }
+        Self {
+            kind,
+            why: vec![why],
+            next: next.into_iter().collect(),
+            explanation: None,
+            ways: Vec::new(),
+            is_counted: false,
+        }
     }
 }
 
@@ -91,6 +99,9 @@ pub struct AccessExplanation {
     /// True if the result assumes that the machine renews its ended membership.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     must_renew: bool,
+    /// True if the custodians have to count approvals for it.
+    #[serde(skip)]
+    pub(crate) is_counted: bool,
     why: Vec<String>,
     /// Changes that would lead to another result.
     next: Vec<String>,
@@ -294,7 +305,7 @@ fn answer(
             answer.why.push(format!("the policies refuse it, too: {}", context.short(explanation)));
         }
     }
-    answer
+    Answer { is_counted: outlook.is_counted, ..answer }
 }
 
 /// Explains the policies' decision on a request with the valid approvals, and with or without a receipt.
@@ -359,7 +370,7 @@ fn by_receipt(
                 "an exception for this key in the policy, such as `unless { context.receipt || resource in Keyring::\"ring_…\" }`"
                     .to_owned(),
             ];
-            Answer { kind: "receipt", why, next, explanation, ways: Vec::new() }
+            Answer { kind: "receipt", why, next, explanation, ways: Vec::new(), is_counted: false }
         }
         // The last request contained a valid receipt.
         Some(last) if last.outcome == Outcome::Allowed && last.receipt.is_some() => {
@@ -379,7 +390,7 @@ fn by_receipt(
                     .to_owned(),
                 format!("any other request, such as `keymesh-agent key get`, is refused: {refused}"),
             ];
-            Answer { kind: "depends", why, next: Vec::new(), explanation, ways: Vec::new() }
+            Answer { kind: "depends", why, next: Vec::new(), explanation, ways: Vec::new(), is_counted: false }
         }
     }
 }
@@ -405,7 +416,7 @@ fn permitted(context: &EvaluationContext, claim: &Holder, key: KeyId, outlook: &
             claim.facts.instance
         ),
     };
-    Answer { kind: "permitted", why, next: vec![next], explanation, ways: Vec::new() }
+    Answer { kind: "permitted", why, next: vec![next], explanation, ways: Vec::new(), is_counted: false }
 }
 
 /// Names the nodes on which approvals are used up, and those for which it is unknown.
@@ -427,9 +438,7 @@ fn approvals(
     key: KeyId,
     missing: MissingApprovals,
 ) -> (Vec<String>, String) {
-    let said = context.tenant().approvals.get(&(claim.agent, key));
-    let denied = said.into_iter().flat_map(|said| said.iter()).filter(|(_, said)| said.verdict == Verdict::Deny);
-    let denied: Vec<String> = denied.map(|(who, _)| context.names.name(who)).collect();
+    let denied = context.names.list(&denied_by(context.tenant(), claim.agent, key, context.now));
     let why = (!denied.is_empty())
         .then(|| format!("{} denied the release; until that ends, approvals have no effect", list_words(&denied)));
     let MissingApprovals { have, required } = missing;
@@ -509,7 +518,7 @@ fn by_policy(
     });
     // If all refusing nodes lack their logs, nothing is known about the approvals.
     let kind = if outlook.unknown.is_empty() { "policy" } else { "depends" };
-    Answer { kind, why, next, explanation: Some(explanation), ways }
+    Answer { kind, why, next, explanation: Some(explanation), ways, is_counted: false }
 }
 
 /// Returns pending policies that would permit the release.
@@ -683,7 +692,7 @@ fn by_state(
                     tenant.replaced_root_of(key, version).is_some_and(|old| old.id != *root && is_open(old))
                 })
             });
-            let why = match keymesh_advisor::conditions::is_lost(tenant, root) {
+            let why = match keymesh_advisor::situation::is_lost(tenant, root) {
                 true => format!("root {root}, which guards this key, is lost"),
                 false => format!("too few custodians of root {root}, which guards this key, can open it"),
             };
@@ -782,7 +791,7 @@ impl AccessExplanation {
     }
 
     fn new(context: &EvaluationContext, id: String, key: KeyId, audited: Option<AuditRecord>, answer: Answer) -> Self {
-        let Answer { kind, why, next, explanation, ways } = answer;
+        let Answer { kind, why, next, explanation, ways, is_counted } = answer;
         Self {
             instance: id,
             key,
@@ -790,6 +799,7 @@ impl AccessExplanation {
             permitted: kind == "permitted",
             because: kind,
             must_renew: false,
+            is_counted,
             why,
             next,
             policies: explanation.map(|explanation| explanation.policies),
@@ -888,6 +898,7 @@ mod tests {
             permitted: false,
             because: "policy",
             must_renew: false,
+            is_counted: false,
             why: vec!["permit 1 does not apply".into()],
             next: vec!["a machine with zone aws/eu-west-1a".into()],
             policies: Some(vec![policy]),

@@ -11,11 +11,11 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::layout::Committee;
 use super::waiting_for::{MissingCustodians, ResharingStep, WaitingFor};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::time::moment;
+use keymesh_advisor::situation::Committee;
 
 /// The progress of an epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

@@ -1,15 +1,9 @@
-//! The fault tolerance of a root: how many custodians can fail, and what stops if more do.
-//!
-//! Four things need custodians, each a different number of them: releases need a threshold, new instances and changes
-//! of the root need a quorum of votes, and the root itself needs a threshold of shares on disks. All functions are pure
-//! and work on a layout.
+//! Describes the fault tolerance of a root: how many custodians can fail, and what stops if more do.
 
-use std::collections::BTreeSet;
-
+use keymesh_advisor::situation::parties::{members_that, providers};
+use keymesh_advisor::situation::{Committee, Margins, Member, Operation, Situation};
 use keymesh_wire::quorum::Quorum;
-use serde::Serialize;
 
-use super::layout::{Committee, Member};
 use crate::text::format::{count, indent, list_words};
 use crate::text::table::Table;
 
@@ -21,82 +15,41 @@ The smallest layouts that survive the loss of any one node:
   one provider     2 of 3, only if the admins accept that it could open the root alone
   own hardware     2 of 3, once you declare it: keymesh tenant place NODE --own";
 
-/// The number of further custodians of a committee that can fail before something stops.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-pub struct FaultMargins {
-    /// Failures before releases stop.
-    pub releases: usize,
-    /// Failures before new instances cannot enrol.
-    pub enrolment: usize,
-    /// Failures before the root cannot be changed, so that no lost custodian can be replaced.
-    pub changes: usize,
-    /// Lost disks that destroy the root and every key under it.
-    #[serde(rename = "disks_that_end_the_root")]
-    pub end: usize,
-}
-
-impl FaultMargins {
-    /// Computes the margins of a committee that has already lost `lost` custodians.
-    pub fn of(committee: &Committee, lost: usize) -> Self {
-        let quorum = committee.quorum();
-        let able = quorum.members.saturating_sub(lost);
-        Self {
-            releases: able.saturating_sub(quorum.to_open()),
-            enrolment: able.saturating_sub(quorum.to_enrol()),
-            changes: able.saturating_sub(quorum.to_agree()),
-            end: quorum.to_lose().saturating_sub(lost),
-        }
-    }
-}
-
-/// Returns the number of custodians that cannot contribute, because they are fenced, displaced or removed.
-pub fn lost(committee: &Committee) -> usize {
-    committee.members.iter().filter(|member| !member.can_contribute()).count()
-}
-
 /// Describes the fault tolerance in one line, for a status. `silent` custodians do not answer.
 pub fn line(committee: &Committee, silent: &[String]) -> String {
+    let now = Committee { is_frozen: false, ..committee.without(|member| silent.contains(&member.name)) };
+    let names = |is_meant: fn(&Member) -> bool| {
+        Vec::from_iter(now.members.iter().filter(|member| is_meant(member)).map(|member| member.name.clone()))
+    };
     // Starting the others would not help.
-    let usable = committee.members.iter().filter(|member| member.can_contribute());
-    let silent: Vec<String> = usable.map(|member| member.name.clone()).filter(|name| silent.contains(name)).collect();
-    let away = lost(committee) + silent.len();
-    let able = committee.members.len().saturating_sub(away);
-    let needed = committee.quorum().to_open();
-    if able < needed && !silent.is_empty() {
+    let (away, silent) = (names(|one| one.hindrance.is_some()), names(|one| one.hindrance.is_some() && !one.is_out()));
+    let (able, all, Margins { releases, end, .. }) = (now.able(), now.members.len(), now.margins());
+    if end == 0 {
+        return format!("of {all} custodians, too few are left to open the root");
+    }
+    if now.spare(Operation::BlindRelease).is_none() {
         return format!(
-            "{} of {} custodians can contribute, and releases need {needed}, so no keys are released once the current leases \
+            "{able} of {all} custodians can contribute, and releases need {}, so no keys are released once the current leases \
              end; start {}",
-            able,
-            committee.members.len(),
+            now.needs(Operation::BlindRelease),
             list_words(&silent)
         );
     }
-    let FaultMargins { releases, enrolment, changes, .. } = FaultMargins::of(committee, away);
-    let FaultMargins { end, .. } = FaultMargins::of(committee, lost(committee));
     let number = |number: usize| if number == 0 { "none".to_owned() } else { number.to_string() };
-    if end == 0 {
-        return format!("of {} custodians, too few are left to open the root", committee.members.len());
-    }
-    let all = committee.members.len();
-    let of = match (silent.is_empty(), lost(committee)) {
-        (true, 0) => format!("of {all} custodians"),
-        (false, 0) => format!("{able} of {all} custodians answer, not {}; of these", list_words(&silent)),
-        _ => {
-            let is_away = |member: &&Member| !member.can_contribute() || silent.contains(&member.name);
-            let away: Vec<String> =
-                committee.members.iter().filter(is_away).map(|member| member.name.clone()).collect();
-            format!("{able} of {all} custodians can contribute, not {}; of these", list_words(&away))
-        }
+    let of = match (away.is_empty(), away == silent) {
+        (true, _) => format!("of {all} custodians"),
+        (false, true) => format!("{able} of {all} custodians answer, not {}; of these", list_words(&away)),
+        (false, false) => format!("{able} of {all} custodians can contribute, not {}; of these", list_words(&away)),
     };
-    let margin = |needed: usize, spare: usize, stops: &str, stopped: &str| match able >= needed {
-        true => format!(", {} before {stops}", number(spare)),
-        false => format!("; {stopped}"),
+    let margin = |operation: Operation, stopped: &str| match now.spare(operation) {
+        Some(spare) => format!(", {} before {}", number(spare), operation.stop()),
+        None => format!("; {stopped}"),
     };
     format!(
         "{of}, {} can fail before releases stop{}{}; the root is lost if {end} of them {}",
         number(releases),
-        margin(committee.quorum().to_enrol(), enrolment, "enrolment stops", "enrolment has stopped"),
-        margin(committee.quorum().to_agree(), changes, "changes stop", "changes have stopped"),
+        margin(Operation::Enrolment, "enrolment has stopped"),
+        margin(Operation::ShareChange, "changes have stopped"),
         lose_disks(end),
     )
 }
@@ -112,13 +65,13 @@ pub fn describe(committees: &[Committee]) -> String {
     let titles = ["COMMITTEE", "FUNCTION", "NEEDS", "CAN FAIL"].map(str::to_owned);
     let mut table = Table::with_titles(titles[usize::from(!several)..].to_vec());
     for (place, committee) in committees.iter().enumerate() {
-        let (n, quorum) = (committee.members.len(), committee.quorum());
-        let margins = FaultMargins::of(committee, lost(committee));
-        for (what, needed, margin) in [
-            ("keys are released", quorum.to_open(), margins.releases),
-            ("new instances enrol", quorum.to_enrol(), margins.enrolment),
-            ("lost custodians are replaced", quorum.to_agree(), margins.changes),
+        let n = committee.members.len();
+        for (what, operation) in [
+            ("keys are released", Operation::BlindRelease),
+            ("new instances enrol", Operation::Enrolment),
+            ("lost custodians are replaced", Operation::ShareChange),
         ] {
+            let (needed, margin) = (committee.needs(operation), committee.spare(operation).unwrap_or_default());
             let row = [(place + 1).to_string(), what.to_owned(), format!("{needed} of {n}"), margin.to_string()];
             table.row(row.into_iter().skip(usize::from(!several)));
         }
@@ -126,7 +79,7 @@ pub fn describe(committees: &[Committee]) -> String {
     let mut lines = vec![format!("Fault tolerance:\n{}", indent(&table.render()))];
     for (place, committee) in committees.iter().enumerate() {
         let of = of_committee(place, committees.len());
-        let margins = FaultMargins::of(committee, lost(committee));
+        let margins = committee.margins();
         lines.push(match margins.end {
             0 => format!("Too few custodians{of} are left to open the root. Unless others return, only recovery holders can save it."),
             end => format!(
@@ -147,33 +100,21 @@ pub(crate) fn of_committee(place: usize, committees: usize) -> String {
 
 /// Describes what stops if a whole provider fails.
 fn provider_words(committees: &[Committee]) -> Vec<String> {
-    let members = || committees.iter().flat_map(|committee| &committee.members);
-    let providers: BTreeSet<&str> = members().map(|member| member.provider.as_str()).collect();
-    let (mut harmless, mut lines) = (Vec::new(), Vec::new());
-    for provider in providers {
-        let stops = |needed: fn(Quorum) -> usize| {
-            committees.iter().any(|committee| {
-                let left =
-                    committee.members.iter().filter(|member| member.can_contribute() && member.provider != provider);
-                left.count() < needed(committee.quorum())
-            })
-        };
-        let mut stopped = Vec::new();
-        if stops(Quorum::to_open) {
-            stopped.push("releases stop".to_owned());
-        }
-        if stops(Quorum::to_enrol) {
-            stopped.push("enrolment stops".to_owned());
-        }
-        if stops(Quorum::to_agree) {
-            stopped.push("changes stop".to_owned());
-        }
+    let (situation, mut harmless, mut lines) = (Situation::of_layout(committees), Vec::new(), Vec::new());
+    for provider in providers(committees) {
+        let after = situation.without(|member| member.provider == provider);
+        let all = [
+            (Operation::BlindRelease, "releases stop"),
+            (Operation::Enrolment, "enrolment stops"),
+            (Operation::ShareChange, "changes stop"),
+        ];
+        let stopped = all.into_iter().filter(|(operation, _)| after.shortfall(*operation).is_some());
+        let stopped = Vec::from_iter(stopped.map(|(_, words)| words.to_owned()));
         if stopped.is_empty() {
             harmless.push(provider.to_owned());
             continue;
         }
-        let nodes: BTreeSet<&str> = members().filter(|m| m.provider == provider).map(|m| m.name.as_str()).collect();
-        let nodes: Vec<String> = nodes.into_iter().map(str::to_owned).collect();
+        let nodes = members_that(committees, |member| member.provider == provider);
         let ends = match stopped[0] == "releases stop" {
             true => "; if its disks are lost, so is the root",
             false => "",
@@ -191,10 +132,11 @@ fn provider_words(committees: &[Committee]) -> Vec<String> {
 /// change. `place` is the committee's index if the root has several.
 pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
     let (quorum, n) = (committee.quorum(), committee.members.len());
-    if quorum.to_agree() < n {
+    let can_spare = |quorum| Operation::ShareChange.needs(quorum) < n;
+    if can_spare(quorum) {
         return None;
     }
-    let fewer_faults = |faults: &usize| Quorum { faults: *faults, ..quorum }.to_agree() < n;
+    let fewer_faults = |faults: &usize| can_spare(Quorum { faults: *faults, ..quorum });
     let of = place.map(|place| format!(" --of-committee {}", place + 1)).unwrap_or_default();
     let names = committee.names().join(" ");
     let why = format!("Changes stop if one custodian fails, because they need the votes of all {n}");
@@ -226,6 +168,7 @@ pub(crate) fn faults_clause(custodians: usize, faults: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::situation::Hindrance;
     use keymesh_snapshots::assert_snapshot;
 
     use super::*;
@@ -236,7 +179,7 @@ mod tests {
     #[test]
     fn the_quickstarts_layout_can_lose_any_node_and_replace_it() {
         let layout = committee(&CLOUDS, 2, 0);
-        assert_eq!(FaultMargins::of(&layout, 0), FaultMargins { releases: 1, enrolment: 1, changes: 1, end: 2 });
+        assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 1, changes: 1, end: 2 });
         assert_eq!(advice(&layout, None), None);
         assert_snapshot!("fault-tolerance", describe(&[layout]));
     }
@@ -244,7 +187,7 @@ mod tests {
     #[test]
     fn the_advice_for_a_layout_that_cannot_replace_a_custodian_is_a_command() {
         let layout = committee(&CLOUDS, 2, 1);
-        assert_eq!(FaultMargins::of(&layout, 0), FaultMargins { releases: 1, enrolment: 0, changes: 0, end: 2 });
+        assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 0, changes: 0, end: 2 });
         let advice = advice(&layout, None).expect("something");
         assert!(advice.ends_with("keymesh root reshare --to \"2 of n1 n2 n3\""), "{advice}");
         let words = describe(std::slice::from_ref(&layout));
@@ -261,7 +204,7 @@ mod tests {
     #[test]
     fn with_two_providers_each_is_needed_and_any_node_can_be_lost() {
         let layout = committee(&["aws/a", "aws/b", "own/a", "own/b"], 3, 1);
-        assert_eq!(FaultMargins::of(&layout, 0), FaultMargins { releases: 1, enrolment: 1, changes: 1, end: 2 });
+        assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 1, changes: 1, end: 2 });
         let words = describe(&[layout]);
         let said =
             "Without provider own (n3 and n4) releases stop, enrolment stops and changes stop; if its disks are lost";
@@ -271,19 +214,16 @@ mod tests {
     #[test]
     fn displaced_custodians_count_as_lost() {
         let mut layout = committee(&CLOUDS, 2, 0);
-        layout.members[0].placed = false;
-        assert_eq!(
-            FaultMargins::of(&layout, lost(&layout)),
-            FaultMargins { releases: 0, enrolment: 0, changes: 0, end: 1 }
-        );
-        layout.members[1].placed = false;
+        layout.members[0].hindrance = Some(Hindrance::Displaced);
+        assert_eq!(layout.margins(), Margins { releases: 0, enrolment: 0, changes: 0, end: 1 });
+        layout.members[1].hindrance = Some(Hindrance::Displaced);
         assert_snapshot!("lost-root", line(&layout, &[]));
     }
 
     #[test]
     fn a_fenced_custodian_counts_once_and_starting_it_is_not_advised() {
         let mut layout = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, 1);
-        layout.members[2].fenced = true;
+        layout.members[2].hindrance = Some(Hindrance::Cloned);
         let silent = |names: &[&str]| line(&layout, &names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         assert_eq!(silent(&[]), silent(&["n3"]));
         assert_snapshot!("fenced-custodian", silent(&[]), silent(&["n1"]), silent(&["n1", "n2", "n3"]));

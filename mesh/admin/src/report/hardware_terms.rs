@@ -8,12 +8,13 @@ use keymesh_wire::body::HardwareTerm;
 use keymesh_wire::ids::{RootId, TenantId};
 use serde::Serialize;
 
-use super::layout::{self, Committee};
+use super::layout;
 use super::replaced_roots::RootDecisions;
 use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::view::View;
+use keymesh_advisor::situation::Committee;
 
 /// A hardware term.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]

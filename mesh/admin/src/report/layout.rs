@@ -1,27 +1,19 @@
-//! Computes who could open a root: refuses unsafe layouts before a root is proposed, and provides the numbers for trust
-//! reports.
+//! Refuses unsafe layouts before a root is proposed, and describes layouts.
 //!
-//! Implements the layout part of I1: a root that one provider could open alone is refused, unless that provider holds
-//! fewer shares than the threshold in another required committee, or the admins accepted it. The tenant's own hardware does
-//! not count as a provider's. All functions are pure and work on a proposed or existing layout.
+//! A root that one provider could open alone is refused, unless the admins accepted that provider (I1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::situation::parties::providers_that_open_alone;
+use keymesh_advisor::situation::{Committee, Member, UNKNOWN_PLACE};
 use keymesh_advisor::words;
-use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, CommitteeSpec, Placement};
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::limits;
-use keymesh_wire::quorum::{ImpossibleCommittee, Quorum};
+use keymesh_wire::quorum::ImpossibleCommittee;
 
 use super::fault_tolerance::SMALLEST;
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
-use crate::text::names::Names;
-
-/// The zone and provider of displaced custodians, which a tenant's state lacks. No provider can have this name.
-const UNKNOWN: &str = "(unknown)";
 
 /// The reason why a layout is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -118,152 +110,6 @@ pub fn provider_power(provider: &str) -> String {
     )
 }
 
-/// A committee with the known facts about its members.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Committee {
-    /// Members in the order of their shares.
-    pub members: Vec<Member>,
-    /// The number of members that have to act.
-    pub threshold: usize,
-    /// The number of members that may be faulty.
-    pub faults: usize,
-}
-
-/// A custodian with its location.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Member {
-    pub node: NodeId,
-    pub name: String,
-    pub zone: String,
-    pub provider: String,
-    /// True if the hardware belongs to the tenant itself.
-    pub own: bool,
-    /// True if it is still a node of both the tenant and the mesh. Otherwise its share cannot be used.
-    pub placed: bool,
-    /// True if two machines used its identity.
-    pub fenced: bool,
-}
-
-impl Member {
-    /// Returns true if the custodian can use its share and vote, provided that it runs.
-    pub(crate) fn can_contribute(&self) -> bool {
-        self.obstacle().is_none()
-    }
-
-    /// Says why the custodian cannot contribute.
-    pub(crate) fn obstacle(&self) -> Option<&'static str> {
-        match (self.fenced, self.placed) {
-            (true, _) => Some("permanently fenced"),
-            (false, false) => Some("displaced or removed"),
-            (false, true) => None,
-        }
-    }
-
-    /// Returns true if the provider can read what the custodian stores.
-    pub(crate) fn is_exposed_to(&self, provider: &str) -> bool {
-        !self.own && self.provider == provider
-    }
-}
-
-impl Committee {
-    /// Creates a committee from its proposal and the tenant's records of its members. Only a whole state shows which of them are
-    /// fenced.
-    pub fn in_tenant(spec: &CommitteeSpec, tenant: &PartialState, names: &Names) -> Self {
-        let mut committee = Self::of(spec, tenant.nodes(), |node| names.name(node));
-        for member in &mut committee.members {
-            member.placed &= !names.is_removed(&member.node);
-            member.fenced = tenant.whole().is_some_and(|whole| whole.cloned.contains(&member.node));
-        }
-        committee
-    }
-
-    /// Adds the last locations of displaced members, because their providers may still have their disks.
-    pub(crate) fn with_former_locations(mut self, document: &Document) -> Self {
-        let (graph, authority) = (document.graph(), document.authority());
-        for member in self.members.iter_mut().filter(|member| member.provider == UNKNOWN) {
-            let effective = graph.frame().iter().filter(|index| authority.is_effective(**index));
-            let mut placements = effective.flat_map(|index| match graph.entries()[*index].statement.body() {
-                Some(Body::TenantGenesis(genesis)) => genesis.nodes.as_slice(),
-                Some(Body::PlaceNode(placement)) => std::slice::from_ref(placement),
-                _ => &[],
-            });
-            if let Some(last) = placements.rfind(|placement| placement.node == member.node) {
-                (member.zone, member.provider, member.own) = (last.zone.clone(), last.provider.clone(), last.own);
-            }
-        }
-        self
-    }
-
-    fn of(spec: &CommitteeSpec, nodes: &BTreeMap<NodeId, Placement>, name: impl Fn(&NodeId) -> String) -> Self {
-        let member = |node: &NodeId| {
-            let facts = nodes.get(node);
-            let unknown = || UNKNOWN.to_owned();
-            Member {
-                node: *node,
-                name: name(node),
-                zone: facts.map_or_else(unknown, |facts| facts.zone.clone()),
-                provider: facts.map_or_else(unknown, |facts| facts.provider.clone()),
-                own: facts.is_some_and(|facts| facts.own),
-                placed: facts.is_some(),
-                fenced: false,
-            }
-        };
-        Self {
-            members: spec.members.iter().map(member).collect(),
-            threshold: usize::from(spec.threshold),
-            faults: usize::from(spec.faults),
-        }
-    }
-
-    /// Groups the shares by a property of their holders, for example by provider.
-    pub(crate) fn shares_by(&self, of: impl Fn(&Member) -> &str) -> BTreeMap<String, Vec<String>> {
-        let mut shares: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for member in &self.members {
-            shares.entry(of(member).to_owned()).or_default().push(member.name.clone());
-        }
-        shares
-    }
-
-    /// Returns the names of the members whose shares a provider can read.
-    pub(crate) fn exposed_to(&self, provider: &str) -> Vec<String> {
-        let exposed = self.members.iter().filter(|member| member.is_exposed_to(provider));
-        exposed.map(|member| member.name.clone()).collect()
-    }
-
-    /// Returns its members' names, in the order of their shares.
-    pub fn names(&self) -> Vec<String> {
-        self.members.iter().map(|member| member.name.clone()).collect()
-    }
-
-    /// Describes its members by the owners of their hardware: `the 5 of aws`, `5 at aws, azure and gcp`.
-    pub fn whose(&self) -> String {
-        words::whose(self.members.iter().map(|member| member.provider.as_str()))
-    }
-
-    /// Describes what opens it: `3 of the 5 of aws`, `3 of 5 at aws, azure and gcp`.
-    pub(crate) fn phrase(&self) -> String {
-        format!("{} of {}", self.threshold, self.whose())
-    }
-
-    /// Returns how many of its members are enough for each purpose.
-    pub fn quorum(&self) -> Quorum {
-        Quorum { members: self.members.len(), threshold: self.threshold, faults: self.faults }
-    }
-
-    /// Counts the members that still contribute if these have failed.
-    fn without(&self, has_failed: impl Fn(&Member) -> bool) -> usize {
-        self.members.iter().filter(|member| member.can_contribute() && !has_failed(member)).count()
-    }
-
-    fn without_zone(&self, zone: &str) -> usize {
-        self.without(|member| member.zone == zone)
-    }
-
-    fn held_by(&self, providers: &BTreeSet<&str>) -> usize {
-        self.members.iter().filter(|member| providers.contains(member.provider.as_str())).count()
-    }
-}
-
 /// Refuses committees with impossible numbers, and layouts that one provider could open alone, unless it is `accepted`.
 pub fn check(
     specs: &[CommitteeSpec],
@@ -296,17 +142,9 @@ pub fn check(
     }
 }
 
-/// Returns the providers that hold a threshold of every committee.
-pub fn providers_that_open_alone(committees: &[Committee]) -> Vec<String> {
-    let opens = |provider: &&str| {
-        committees.iter().all(|committee| committee.exposed_to(provider).len() >= committee.threshold)
-    };
-    providers(committees).into_iter().filter(opens).map(str::to_owned).collect()
-}
-
 /// Says that these providers can open a root alone. `root` names it.
 pub(crate) fn open_alone_words(providers: &[String], root: &str) -> String {
-    let known = Vec::from_iter(providers.iter().filter(|provider| *provider != UNKNOWN).cloned());
+    let known = Vec::from_iter(providers.iter().filter(|provider| *provider != UNKNOWN_PLACE).cloned());
     match known.is_empty() {
         true => {
             format!("it is not known whether one provider can open {root} alone, because its custodians were displaced")
@@ -315,86 +153,18 @@ pub(crate) fn open_alone_words(providers: &[String], root: &str) -> String {
     }
 }
 
-/// Returns the custodians on the tenant's own hardware, if they hold a threshold of every committee.
-pub(crate) fn own_custodians_that_open_alone(committees: &[Committee]) -> Option<Vec<String>> {
-    let own = |committee: &Committee| -> Vec<String> {
-        committee.members.iter().filter(|member| member.own).map(|member| member.name.clone()).collect()
-    };
-    let opens =
-        !committees.is_empty() && committees.iter().all(|committee| own(committee).len() >= committee.threshold);
-    opens.then(|| {
-        let mut names: Vec<String> = committees.iter().flat_map(own).collect();
-        names.sort();
-        names.dedup();
-        names
-    })
-}
-
-/// Returns the smallest sets of providers that together hold a threshold of every committee. Considers at most 12
-/// providers.
-pub fn provider_sets_that_open(committees: &[Committee]) -> Vec<Vec<String>> {
-    let all: Vec<&str> = providers(committees).into_iter().take(12).collect();
-    let mut minimal: Vec<BTreeSet<&str>> = Vec::new();
-    let mut sets: Vec<BTreeSet<&str>> = (1u32..1 << all.len())
-        .map(|bits| {
-            all.iter().enumerate().filter(|(place, _)| bits & (1 << place) != 0).map(|(_, name)| *name).collect()
-        })
-        .collect();
-    sets.sort_by(|a, b| (a.len(), a).cmp(&(b.len(), b)));
-    for set in sets {
-        if opens(committees, &set) && !minimal.iter().any(|smaller| smaller.is_subset(&set)) {
-            minimal.push(set);
-        }
-    }
-    minimal.into_iter().map(|set| set.into_iter().map(str::to_owned).collect()).collect()
-}
-
-/// Returns the zones whose loss leaves fewer custodians than the threshold in a committee.
-pub(crate) fn zones_that_stop_opening(committees: &[Committee]) -> Vec<String> {
-    zones(committees, |committee, zone| committee.without_zone(zone) < committee.threshold)
-}
-
-/// Returns the zones whose loss leaves too few custodians in a committee to fix an enrolment.
-pub(crate) fn zones_that_stop_enrolment(committees: &[Committee]) -> Vec<String> {
-    zones(committees, |committee, zone| committee.without_zone(zone) < committee.quorum().to_enrol())
-}
-
-/// Returns the providers whose loss leaves fewer custodians than the threshold in a committee.
-pub(crate) fn providers_that_stop_opening(committees: &[Committee]) -> Vec<String> {
-    let stops = |provider: &&str| {
-        committees
-            .iter()
-            .any(|committee| committee.without(|member| member.provider == *provider) < committee.threshold)
-    };
-    providers(committees).into_iter().filter(stops).map(str::to_owned).collect()
-}
-
-/// Returns the sorted names of the custodians that meet a condition.
-pub(crate) fn members_that(committees: &[Committee], meets: impl Fn(&Member) -> bool) -> Vec<String> {
-    let members = committees.iter().flat_map(|committee| &committee.members);
-    let names: BTreeSet<&String> = members.filter(|member| meets(member)).map(|member| &member.name).collect();
-    names.into_iter().cloned().collect()
-}
-
 /// Lists custodians that cannot contribute with the reasons: `n2 and n3 (permanently fenced)`.
 pub(crate) fn with_obstacles<'m>(members: impl IntoIterator<Item = &'m Member>) -> String {
     let mut names: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (member, obstacle) in members.into_iter().filter_map(|member| Some((member, member.obstacle()?))) {
+    for member in members.into_iter().filter(|member| member.is_out()) {
+        let obstacle = match (member.is_cloned(), member.has_left()) {
+            (true, _) => "permanently fenced",
+            (false, true) => "displaced or removed",
+            (false, false) => "declared lost",
+        };
         names.entry(obstacle).or_default().push(member.name.clone());
     }
     list_words(&Vec::from_iter(names.iter().map(|(obstacle, names)| format!("{} ({obstacle})", list_words(names)))))
-}
-
-/// Returns the custodians that hold shares of more than one committee.
-pub(crate) fn custodians_of_several(committees: &[Committee]) -> Vec<String> {
-    let mut seats: BTreeMap<NodeId, (usize, &str)> = BTreeMap::new();
-    for member in committees.iter().flat_map(|committee| &committee.members) {
-        seats.entry(member.node).or_insert((0, &member.name)).0 += 1;
-    }
-    let mut names: Vec<String> =
-        seats.values().filter(|(seats, _)| *seats > 1).map(|(_, name)| (*name).to_owned()).collect();
-    names.sort();
-    names
 }
 
 /// Describes what opens a root: `3 of the 5 of aws AND 2 of the 3 of own`.
@@ -402,28 +172,6 @@ pub fn phrase(committees: &[Committee]) -> String {
     words::all_committees(
         &committees.iter().map(|committee| (committee.phrase(), committee.names())).collect::<Vec<_>>(),
     )
-}
-
-/// Returns the zones whose loss leaves too few custodians in every committee to make a revocation effective.
-pub(crate) fn zones_that_delay_revocation(committees: &[Committee]) -> Vec<String> {
-    let names: BTreeSet<&str> = committees.iter().flat_map(|committee| &committee.members).map(|m| &*m.zone).collect();
-    let delayed =
-        |zone: &&str| committees.iter().all(|committee| committee.without_zone(zone) < committee.quorum().to_deny());
-    names.into_iter().filter(delayed).map(str::to_owned).collect()
-}
-
-fn zones(committees: &[Committee], stops: impl Fn(&Committee, &str) -> bool) -> Vec<String> {
-    let names: BTreeSet<&str> = committees.iter().flat_map(|committee| &committee.members).map(|m| &*m.zone).collect();
-    let stopped = |zone: &&str| committees.iter().any(|committee| stops(committee, zone));
-    names.into_iter().filter(stopped).map(str::to_owned).collect()
-}
-
-fn providers(committees: &[Committee]) -> BTreeSet<&str> {
-    committees.iter().flat_map(|committee| &committee.members).map(|member| member.provider.as_str()).collect()
-}
-
-fn opens(committees: &[Committee], providers: &BTreeSet<&str>) -> bool {
-    !committees.is_empty() && committees.iter().all(|committee| committee.held_by(providers) >= committee.threshold)
 }
 
 /// Returns the number of ways to choose `k` of `n`.
@@ -436,9 +184,12 @@ pub fn choose(n: usize, k: usize) -> u128 {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::situation::parties::*;
+    use keymesh_advisor::situation::{Hindrance, Operation, Situation};
     use keymesh_mesh::state::layout::lone_provider;
     use keymesh_snapshots::assert_snapshot;
-    use keymesh_wire::body::RootSpec;
+    use keymesh_wire::body::{Placement, RootSpec};
+    use keymesh_wire::ids::NodeId;
 
     use super::*;
     use crate::testing::reports::{committee, named};
@@ -455,15 +206,23 @@ mod tests {
         check(&committees.iter().map(spec).collect::<Vec<_>>(), committees, &BTreeSet::new())
     }
 
+    fn zones(layout: &[Committee], operation: Operation) -> Vec<String> {
+        Situation::of_layout(layout).tolerance(operation).stopped_by_zones
+    }
+
+    fn providers_that_stop_opening(layout: &[Committee]) -> Vec<String> {
+        Situation::of_layout(layout).tolerance(Operation::BlindRelease).stopped_by_providers
+    }
+
     const DEMO: [&str; 5] = ["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"];
 
     #[test]
     fn three_of_five_over_three_clouds_survives_the_loss_of_any_zone() {
         let demo = [committee(&DEMO, 3, 1)];
         assert_eq!(checked(&demo), Ok(()));
-        assert_eq!(zones_that_stop_opening(&demo), Vec::<String>::new());
-        assert_eq!(zones_that_stop_enrolment(&demo), Vec::<String>::new());
-        assert_eq!(zones_that_delay_revocation(&demo), Vec::<String>::new());
+        assert_eq!(zones(&demo, Operation::BlindRelease), Vec::<String>::new());
+        assert_eq!(zones(&demo, Operation::Enrolment), Vec::<String>::new());
+        assert_eq!(zones(&demo, Operation::Revocation), Vec::<String>::new());
         let sets = provider_sets_that_open(&demo);
         assert_eq!(sets, [["aws", "azure"], ["aws", "gcp"], ["azure", "gcp"]]);
     }
@@ -510,8 +269,8 @@ mod tests {
         // The first committee can lose any zone, the second none, and enrolments need votes of both.
         let first = committee(&["aws/a", "aws/b", "aws/c", "aws/d", "aws/e"], 3, 0);
         let second = committee(&["own/a", "own/b", "own/c"], 2, 1);
-        assert_eq!(zones_that_stop_enrolment(std::slice::from_ref(&first)), Vec::<String>::new());
-        assert_eq!(zones_that_stop_enrolment(&[first.clone(), second.clone()]), ["own/a", "own/b", "own/c"]);
+        assert_eq!(zones(std::slice::from_ref(&first), Operation::Enrolment), Vec::<String>::new());
+        assert_eq!(zones(&[first.clone(), second.clone()], Operation::Enrolment), ["own/a", "own/b", "own/c"]);
         assert_eq!(providers_that_stop_opening(&[first, second]), ["aws", "own"]);
     }
 
@@ -541,20 +300,21 @@ mod tests {
     #[test]
     fn a_zone_with_too_many_shares_is_named() {
         let layout = [committee(&["aws/a", "aws/a", "gcp/a", "azure/a"], 3, 1)];
-        assert_eq!(zones_that_stop_opening(&layout), ["aws/a"]);
-        assert_eq!(zones_that_delay_revocation(&layout), ["aws/a"]);
+        assert_eq!(zones(&layout, Operation::BlindRelease), ["aws/a"]);
+        assert_eq!(zones(&layout, Operation::Revocation), ["aws/a"]);
     }
 
     #[test]
     fn a_fenced_or_displaced_custodian_does_not_help_to_survive_a_loss() {
         let whole = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
         let (mut fenced, mut displaced) = (whole.clone(), whole.clone());
-        (fenced.members[2].fenced, displaced.members[2].placed) = (true, false);
-        assert_eq!(zones_that_stop_opening(&[whole]), Vec::<String>::new());
+        fenced.members[2].hindrance = Some(Hindrance::Cloned);
+        displaced.members[2].hindrance = Some(Hindrance::Displaced);
+        assert_eq!(zones(&[whole], Operation::BlindRelease), Vec::<String>::new());
         for layout in [[fenced], [displaced]] {
-            assert_eq!(zones_that_stop_opening(&layout), ["aws/a", "gcp/a"]);
-            assert_eq!(zones_that_stop_enrolment(&layout), ["aws/a", "gcp/a"]);
-            assert_eq!(zones_that_delay_revocation(&layout), ["aws/a", "gcp/a"]);
+            assert_eq!(zones(&layout, Operation::BlindRelease), ["aws/a", "gcp/a"]);
+            assert_eq!(zones(&layout, Operation::Enrolment), ["aws/a", "gcp/a"]);
+            assert_eq!(zones(&layout, Operation::Revocation), ["aws/a", "gcp/a"]);
             assert_eq!(providers_that_stop_opening(&layout), ["aws", "gcp"]);
         }
     }
@@ -584,8 +344,10 @@ mod tests {
                     faults: 0,
                 };
                 let specs: Vec<CommitteeSpec> = layout.iter().map(spec).collect();
-                let committees: Vec<Committee> =
-                    specs.iter().map(|spec| Committee::of(spec, &placed, ToString::to_string)).collect();
+                let committees: Vec<Committee> = specs
+                    .iter()
+                    .map(|spec| Committee::of(spec, |id| Member::new(*id, id.to_string(), placed.get(id))))
+                    .collect();
                 let accepted = own.iter().map(|_| "b".to_owned()).collect();
                 let by_nodes = lone_provider(&RootSpec::from(specs.clone()), &placed, &accepted);
                 let by_us = match check(&specs, &committees, &accepted) {

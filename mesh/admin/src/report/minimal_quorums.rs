@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use keymesh_wire::ids::NodeId;
 use serde::{Serialize, Serializer};
 
-use super::layout::{Committee, choose};
+use super::layout::choose;
 use crate::text::format::count;
+use keymesh_advisor::situation::Committee;
 
 /// Maximum number of nodes for which all sets are checked individually.
 const MAX_CHECKED: usize = 16;

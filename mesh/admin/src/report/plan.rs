@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::iter;
 
-use keymesh_advisor::planner::{
-    BreakingPoint, Distance, NodeSize, Operation, Plan, PlannedCommittee, PlannedNode, RoundTrip, Tolerance,
-};
+use keymesh_advisor::planner::{BreakingPoint, Distance, NodeSize, Plan, PlannedCommittee, PlannedNode, RoundTrip};
+use keymesh_advisor::situation::{Operation, Tolerance};
 use serde::Serialize;
 
 use super::layout::provider_power;
@@ -232,6 +231,9 @@ fn function(operation: Operation) -> &'static str {
     match operation {
         Operation::LeasedRelease => "leased keys are released",
         Operation::BlindRelease => "quorum keys are released",
+        Operation::ApprovedRelease => "approved keys are released",
+        Operation::OldRelease => "older versions are released",
+        Operation::NewDisk => "new disks get their keys",
         Operation::Enrolment => "machines enrol",
         Operation::RightsChange => "rights are granted",
         Operation::ShareChange => "shares move to other nodes",

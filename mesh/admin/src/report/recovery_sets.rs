@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keymesh_advisor::conditions::is_given_up;
+use keymesh_advisor::situation::is_given_up;
 use keymesh_mesh::recovery::WrongAnswer;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{DealtSharing, RecoverySet, Root, Unrecoverable};

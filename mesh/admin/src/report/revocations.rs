@@ -8,7 +8,6 @@ use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::layout::Committee;
 use super::trust_report::layout_of;
 use crate::text::Render;
 use crate::text::format::list_words;
@@ -17,6 +16,7 @@ use crate::text::names::Names;
 use crate::text::time::{distance, moment};
 use crate::text::view::View;
 use crate::text::words::subject_words;
+use keymesh_advisor::situation::Committee;
 
 /// The result of `keymesh revocation status`.
 #[derive(Debug, Serialize)]

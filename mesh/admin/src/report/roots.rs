@@ -18,9 +18,9 @@ use serde::Serialize;
 
 use super::accused::{Accused, accused};
 use super::epoch_progress::{EpochProgress, epochs_in_progress, lost_reshares};
-use super::fault_tolerance::{self, FaultMargins};
+use super::fault_tolerance;
 use super::hardware_terms::{self, HardwareTermReport};
-use super::layout::{self, Committee};
+use super::layout;
 use super::recovery_sets::{RecoverySetReport, recovery_sets};
 use super::replaced_roots::RootDecisions;
 use super::trust_report::layout_of;
@@ -30,6 +30,8 @@ use crate::text::format::{joined, list_words};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
+use keymesh_advisor::situation::Committee;
+use keymesh_advisor::situation::Margins;
 
 /// The result of `keymesh root status`.
 #[derive(Debug, Serialize)]
@@ -94,7 +96,7 @@ pub struct CommitteeStatus {
     pub older_epochs_in_use: Vec<u32>,
     /// Custodians for which older shares are kept, because they may not have new ones.
     pub older_shares_kept_for: Vec<String>,
-    pub can_be_lost: FaultMargins,
+    pub can_be_lost: Margins,
     /// Custodians that did not answer this command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
@@ -124,7 +126,7 @@ impl RootStatus {
     ) -> Self {
         let root = |root: &Root| {
             let layouts = layout_of(root, tenant, names);
-            let unable = layouts.iter().flat_map(|layout| &layout.members).filter(|member| !member.can_contribute());
+            let unable = layouts.iter().flat_map(|layout| &layout.members).filter(|member| member.is_out());
             let absent = silent | &unable.map(|member| member.node).collect();
             let opens_with = hardware_terms::opens_with(&layouts, root.hardware.iter().map(|served| &served.term));
             let committees = (0u8..).zip(&root.committees).zip(layouts).map(|((place, committee), layout)| {
@@ -195,7 +197,7 @@ impl CommitteeStatus {
             conflict: committee.conflict,
             older_epochs_in_use: committee.past.iter().map(|past| past.epoch).collect(),
             older_shares_kept_for: names.sorted(&unconfirmed_members(tenant, committee)),
-            can_be_lost: FaultMargins::of(&layout, fault_tolerance::lost(&layout)),
+            can_be_lost: layout.margins(),
             silent: names.sorted(spec.members.iter().filter(|member| silent.contains(*member))),
             layout,
             lost_reshares,
@@ -295,12 +297,13 @@ impl RootReport {
             Some(RootState::Frozen) => "FROZEN",
             Some(RootState::ShortOfCustodians) => {
                 let members = || self.committees.iter().flat_map(|committee| &committee.layout.members);
-                let besides = match (members().any(|member| member.fenced), members().any(|member| !member.placed)) {
-                    (true, true) => " (fenced, displaced and removed ones do not count)",
-                    (true, false) => " (fenced ones do not count)",
-                    (false, true) => " (displaced and removed ones do not count)",
-                    (false, false) => "",
-                };
+                let besides =
+                    match (members().any(|member| member.is_cloned()), members().any(|member| member.has_left())) {
+                        (true, true) => " (fenced, displaced and removed ones do not count)",
+                        (true, false) => " (fenced ones do not count)",
+                        (false, true) => " (displaced and removed ones do not count)",
+                        (false, false) => "",
+                    };
                 return format!("{usual}, but too few custodians answer{besides}");
             }
             _ => return usual,
@@ -464,7 +467,7 @@ mod tests {
             conflict: false,
             older_epochs_in_use: Vec::new(),
             older_shares_kept_for: Vec::new(),
-            can_be_lost: FaultMargins::of(&layout, 0),
+            can_be_lost: layout.margins(),
             silent: Vec::new(),
             layout,
             lost_reshares: Vec::new(),

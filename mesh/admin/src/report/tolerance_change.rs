@@ -1,6 +1,7 @@
 //! The failures that a root survives before and after a change of its custodians.
 
-use keymesh_advisor::planner::{LayoutChange, Operation, Tolerance};
+use keymesh_advisor::planner::LayoutChange;
+use keymesh_advisor::situation::{Operation, Tolerance};
 use serde::Serialize;
 
 use crate::text::format::{count, indent};
@@ -29,7 +30,11 @@ impl ToleranceChange {
     pub fn of(change: &LayoutChange) -> Self {
         let function = |(before, after): (&Tolerance, &Tolerance)| {
             let name = match before.operation {
-                Operation::LeasedRelease | Operation::BlindRelease => "releases",
+                Operation::LeasedRelease
+                | Operation::BlindRelease
+                | Operation::ApprovedRelease
+                | Operation::OldRelease => "releases",
+                Operation::NewDisk => "new disks",
                 Operation::Enrolment => "enrolment",
                 Operation::RightsChange | Operation::ShareChange => "changes",
                 Operation::Revocation => "revocations",

@@ -6,10 +6,11 @@
 use keymesh_wire::body::HolderSet;
 use serde::Serialize;
 
-use super::fault_tolerance::{self, faults_clause};
-use super::layout::{Committee, Member, with_obstacles};
+use super::fault_tolerance::faults_clause;
+use super::layout::with_obstacles;
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
+use keymesh_advisor::situation::{Committee, Member, Operation};
 
 /// A step of a change at which custodians still have to act.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +76,7 @@ impl WaitingFor {
             [] => "none did so far".to_owned(),
             some => format!("so far {} did", list_words(some)),
         };
-        let is_unable = |member: &&Member| !member.can_contribute() && missing.contains(&member.name);
+        let is_unable = |member: &&Member| member.is_out() && missing.contains(&member.name);
         let unable: Vec<&Member> = present.members.iter().filter(is_unable).collect();
         let mut others = missing.clone();
         others.retain(|name| unable.iter().all(|member| member.name != *name));
@@ -122,7 +123,7 @@ impl WaitingFor {
 
 /// Formats the committee for a command, with `NODE` in place of the members that are `lost` or cannot contribute.
 pub fn replaced(committee: &Committee, lost: &[String]) -> String {
-    let stays = |member: &Member| member.can_contribute() && !lost.contains(&member.name);
+    let stays = |member: &Member| !member.is_out() && !lost.contains(&member.name);
     let names: Vec<&str> =
         committee.members.iter().map(|member| if stays(member) { &member.name } else { "NODE" }).collect();
     format!("{} of {}{}", committee.threshold, names.join(" "), faults_clause(names.len(), committee.faults))
@@ -130,12 +131,11 @@ pub fn replaced(committee: &Committee, lost: &[String]) -> String {
 
 /// Says how to repair a committee whose `removed` members have left the mesh. `options` select it in commands.
 pub(crate) fn after_removal(committee: &Committee, removed: &[String], options: &str) -> String {
-    let (able, quorum) = (committee.members.len() - fault_tolerance::lost(committee), committee.quorum());
     let to = format!("--to \"{}\"{options}", replaced(committee, &[]));
-    if able >= quorum.to_agree() {
+    if committee.spare(Operation::ShareChange).is_some() {
         return format!("Move the root while the other custodians are running: keymesh root reshare {to}");
     }
-    let last_resort = match able >= quorum.to_open() {
+    let last_resort = match committee.spare(Operation::BlindRelease).is_some() {
         true => format!("keymesh root reshare --lost {} {to}", removed.join(" ")),
         false => "keymesh root recover --help".to_owned(),
     };
@@ -170,6 +170,7 @@ fn without(present: &Committee, needed: usize, missing: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::situation::Hindrance;
     use keymesh_snapshots::assert_snapshot;
 
     use super::*;
@@ -201,7 +202,7 @@ mod tests {
     #[test]
     fn a_custodian_that_cannot_contribute_is_to_be_replaced_and_not_started() {
         let mut present = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
-        present.members[2].fenced = true;
+        present.members[2].hindrance = Some(Hindrance::Cloned);
         let words = |have: &[&str]| {
             let stuck = WaitingFor::at(ResharingStep::NewKeys, &present.names(), |name| have.contains(&&**name), 3);
             stuck.expect("one is missing").describe(&present)
@@ -209,7 +210,7 @@ mod tests {
         assert!(words(&["n1", "n2"]).contains("lasts, replace n3 (permanently fenced)"));
         assert!(words(&["n2"]).contains("lasts, start n1, and replace n3"));
         assert_eq!(replaced(&present, &names(&["n1"])), "2 of NODE n2 NODE");
-        present.members[1].placed = false;
+        present.members[1].hindrance = Some(Hindrance::Displaced);
         let stuck = WaitingFor::at(ResharingStep::Votes, &present.names(), |_| false, 2).expect("all are missing");
         let advice = "start n1, and replace n2 (displaced or removed) and n3 (permanently fenced)";
         assert!(stuck.describe(&present).contains(advice));

@@ -18,7 +18,7 @@ use super::{ensure_usable, layout_change, replace_lost};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, Procedure};
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::layout::{self, Committee};
+use crate::report::layout;
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::post_quantum::loot;
 use crate::session::change_set::ChangeSet;
@@ -29,6 +29,7 @@ use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::format::list_words;
 use crate::text::names::Names;
+use keymesh_advisor::situation::Committee;
 
 /// A committee, and how long to wait for its new shares.
 #[derive(Debug, Clone)]

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use keymesh_advisor::conditions::is_given_up;
+use keymesh_advisor::situation::{Committee, is_given_up};
 use keymesh_entries::custody::custody_proof;
 use keymesh_mesh::masks::recovery::custodian_with_other_secrets;
 use keymesh_mesh::recovery::{HolderRequest, HolderTask, NotDealt, RecoveryCall, choose_deals, dealers};
@@ -27,7 +27,7 @@ use super::{change, ensure_usable, layout_change, replace_lost, warnings};
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, Procedure};
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
-use crate::report::layout::{self, Committee};
+use crate::report::layout;
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::recovery_sets::AnswerReport;
 use crate::session::change_set::ChangeSet;

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::ensure_usable;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure};
-use crate::report::layout::{Committee, Member, with_obstacles};
+use crate::report::layout::with_obstacles;
 use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::committee::CommitteeText;
@@ -28,6 +28,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::upgrade;
 use crate::warning::WarningKind;
+use keymesh_advisor::situation::{Committee, Member, Operation};
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -104,9 +105,10 @@ fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>, names: &
     let remaining = committee.members.iter().filter(|member| !lost.contains(&member.node));
     // A displaced custodian can keep its vote.
     let (unable, usable): (Vec<&Member>, Vec<&Member>) =
-        remaining.partition(|member| member.fenced || names.is_removed(&member.node));
-    let (left, needed, why) = (usable.len(), committee.quorum().to_open(), with_obstacles(unable.iter().copied()));
-    let can_return = unable.iter().any(|member| !member.fenced);
+        remaining.partition(|member| member.is_cloned() || names.is_removed(&member.node));
+    let (left, needed, why) =
+        (usable.len(), committee.needs(Operation::BlindRelease), with_obstacles(unable.iter().copied()));
+    let can_return = unable.iter().any(|member| !member.is_cloned());
     let readmit = if can_return { ", and admit removed nodes again unless they were stolen" } else { "" };
     let first = format!("nothing was declared. Start the lost nodes if they can start{readmit}");
     if left < needed {
@@ -114,7 +116,7 @@ fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>, names: &
         let what = format!("{} would be left{besides}, and new shares need {needed}", count(left, "custodian"));
         return Err(AdminError::usage(what).hint(format!("{first}; otherwise see `keymesh root recover --help`")));
     }
-    if left < committee.quorum().to_agree() && !unable.is_empty() {
+    if left < committee.needs(Operation::ShareChange) && !unable.is_empty() {
         let unable: Vec<String> = unable.into_iter().map(|member| member.name.clone()).collect();
         return Err(AdminError::usage(format!("all remaining custodians would have to agree, including {why}")).hint(format!(
             "{first}. Otherwise stop every copy of {}, destroy their disks, and add {} to --lost. Anyone with a copy can then \
@@ -208,12 +210,13 @@ mod tests {
     use super::*;
     use crate::testing::golden::assert_matches;
     use crate::testing::reports::{committee, sent};
+    use keymesh_advisor::situation::Hindrance;
 
     #[test]
     fn a_fenced_custodian_does_not_count_among_the_remaining_ones() {
-        let check = |threshold, faults, is_fenced, lost: usize| {
+        let check = |threshold, faults, is_fenced: bool, lost: usize| {
             let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], threshold, faults);
-            five.members[4].fenced = is_fenced;
+            five.members[4].hindrance = is_fenced.then_some(Hindrance::Cloned);
             let lost = five.members[..lost].iter().map(|member| member.node).collect();
             ensure_enough_remain(&five, &lost, &Names::default()).map_err(|error| error.to_string())
         };
@@ -227,7 +230,7 @@ mod tests {
     #[test]
     fn a_removed_custodian_does_not_count_among_the_remaining_ones() {
         let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, 1);
-        five.members[4].placed = false;
+        five.members[4].hindrance = Some(Hindrance::Displaced);
         let (lost, removed) = (five.members[0].node, five.members[4].node);
         let names = Names::default().with_removed_nodes([removed]);
         let refusal = ensure_enough_remain(&five, &[lost].into(), &names).expect_err("n5 cannot agree").to_string();

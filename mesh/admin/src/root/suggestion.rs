@@ -11,13 +11,14 @@ use keymesh_wire::body::{Body, Placement};
 
 use crate::error::{AdminError, ErrorKind};
 use crate::report::fault_tolerance::{self, SMALLEST};
-use crate::report::layout::{self, Committee, how_to_accept};
+use crate::report::layout::{self, how_to_accept};
 use crate::session::abandoned_restores;
 use crate::session::committee::CommitteeText;
 use crate::text::format::{count, list_words};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::natural_order::natural_key;
+use keymesh_advisor::situation::Committee;
 
 /// Returns the planner's committee for the tenant's nodes.
 pub fn committee(document: &Document, tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {

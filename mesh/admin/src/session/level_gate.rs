@@ -3,7 +3,7 @@
 //! Nodes have no such gate, because machines, gateways and command lines of 0.5.0 continue to write to such a document.
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_advisor::conditions::is_lost;
+use keymesh_advisor::situation::is_lost;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::{FIRST_LEVEL, Rule, needed_level};
 use keymesh_wire::body::{Body, KeyState};

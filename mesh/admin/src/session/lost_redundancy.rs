@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::conditions::Surroundings;
-use keymesh_advisor::survival::{Basis, Loss, Observations, Reserves, Row, Survives};
+use keymesh_advisor::situation::losses::{Loss, Row, Survives};
+use keymesh_advisor::situation::{Basis, Observations, Situation, Surroundings};
 use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, TenantId};
@@ -57,14 +57,14 @@ pub(crate) fn warn(env: &Env, before: &DocumentState, decisions: &[&Body]) {
         Some(nodes) => (surroundings(nodes, Default::default(), env.now()), observations(nodes)),
         None => (Surroundings { up: before.serving_nodes(), ..Surroundings::default() }, Observations::default()),
     };
-    let mut lost = Reserves::of(before, &around).lost_by(decisions, &seen);
+    let mut lost = Situation::of(before, &around).observing(&seen).lost_by(decisions);
     // A node that leaves the mesh also leaves its tenants.
     let removals: Vec<&Body> = decisions.iter().copied().filter(|body| matches!(body, Body::RemoveNode(_))).collect();
     if !removals.is_empty() {
         let mut checked = BTreeSet::new();
         for read in own_tenants(env).into_iter().filter_map(|(_, read)| read.ok()) {
             checked.insert(read.held.document.id());
-            lost.extend(Reserves::of_tenant(read.held.tenant(), &around).lost_by(&removals, &seen));
+            lost.extend(Situation::of_tenant(read.held.tenant(), &around).observing(&seen).lost_by(&removals));
         }
         warn_of_unchecked_tenants(env, &nodes.unwrap_or_default(), &checked);
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::conditions::list::LOST_REDUNDANCY;
 use keymesh_advisor::conditions::{Condition, Finding, Subject};
-use keymesh_advisor::survival::{self, CANNOT_KNOW, Loss, Row, Survives};
+use keymesh_advisor::situation::losses::{self, CANNOT_KNOW, Loss, Row, Survives};
 use keymesh_wire::ids::DocumentId;
 use serde::Serialize;
 
@@ -32,7 +32,7 @@ pub(super) struct Losses {
 impl Losses {
     pub fn new(documents: &[(DocumentId, Vec<Row>)], unread_tenants: usize) -> Self {
         let rows: Vec<Row> = documents.iter().flat_map(|(_, rows)| rows).cloned().collect();
-        Self { rows: survival::table(&rows), cannot_know: CANNOT_KNOW, unread_tenants }
+        Self { rows: losses::table(&rows), cannot_know: CANNOT_KNOW, unread_tenants }
     }
 
     pub fn text(&self, view: &View) -> String {

@@ -1,7 +1,7 @@
 //! The step that `keymesh status` names as the next one.
 //!
-//! Outages come first, then decisions that wait, then other faults, and then the missing parts of the set-up, in the order of
-//! `docs/guide/production.md`. Notes never become the next step, because their remedies have costs that the user has to weigh.
+//! Outages come first, then wanted keys that are being erased, decisions that wait, other faults, and the missing parts of the set-up,
+//! in the order of `docs/guide/production.md`. Notes never become the next step, because their remedies have costs that the user has to weigh.
 
 use std::path::Path;
 
@@ -27,6 +27,8 @@ const NO_BACKUP: [&str; 3] = ["backup-without-shares", "old-backup", "old-mesh-b
 pub(super) struct Progress {
     pub is_restoring: bool,
     pub awaits_admission: bool,
+    /// The command that saves a key which machines ask for.
+    pub cancellation: Option<String>,
     /// The command that shows the proposals and machines that wait, if there are any.
     pub approval: Option<String>,
     /// The command that creates the first tenant, if there is none.
@@ -154,6 +156,12 @@ pub(super) fn next_step(progress: &Progress, conditions: &[ConditionReport]) -> 
         return Some("another operator approves the admission of the nodes: keymesh approve".to_owned());
     }
     first(Severity::Critical, true)
+        .or_else(|| {
+            Some(format!(
+                "unless its erasure is intended, keep the key that is wanted: {}",
+                progress.cancellation.as_ref()?
+            ))
+        })
         .or_else(|| Some(format!("a person who has not agreed yet decides: {}", progress.approval.as_ref()?)))
         .or_else(|| first(Severity::Warning, false))
         .or_else(|| Some(format!("create a tenant: {}", progress.first_tenant.as_ref()?)))
@@ -195,6 +203,12 @@ mod tests {
         }
         assert!(next(&progress, &[UNNAMED_BACKUP, NO_DRILL]).contains("keymesh backup require"));
         assert_eq!(next(&progress, &["unprotected-key"]), "");
+    }
+
+    #[test]
+    fn a_wanted_key_that_is_being_erased_is_urgent() {
+        let progress = Progress { cancellation: Some("keymesh key destroy".to_owned()), ..with_machines() };
+        assert!(next(&progress, &[]).ends_with("keymesh key destroy"));
     }
 
     #[test]

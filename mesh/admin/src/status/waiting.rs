@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::conditions::WantedErasure;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::fate::Fates;
 use keymesh_advisor::proposal::list::Proposal;
@@ -10,7 +11,6 @@ use serde::Serialize;
 
 use super::CheckedTenant;
 use crate::approval;
-use crate::disk::WantedErasure;
 use crate::session::abandoned_restores;
 use crate::session::connect::{FetchedDocument, NodeSelection};
 use crate::session::env::Env;

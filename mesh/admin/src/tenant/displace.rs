@@ -1,10 +1,9 @@
 //! Removes a tenant from a node, and says what that means for the node's shares.
 //!
-//! It refuses to displace a running custodian without which a needed root could not be opened.
+//! It refuses to displace a running node without which keys would no longer be released.
 
 use std::collections::BTreeSet;
 
-use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{NodeId, StatementId};
@@ -12,15 +11,13 @@ use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
-use crate::report::layout::{Committee, Member};
-use crate::report::trust_report::layout_of;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
 use crate::session::{equal_proposal, presence};
-use crate::text::ids::short;
 use crate::text::names::Names;
+use keymesh_advisor::situation::{Operation, Situation, Stop, Surroundings};
 
 /// The fields that the command adds to the JSON of its statement.
 #[derive(Debug, Serialize)]
@@ -30,7 +27,7 @@ pub(super) struct Displaced {
     pub shares: usize,
 }
 
-/// Proposes to displace a node. With `force`, also if keys cannot be opened without its share.
+/// Proposes to displace a node. With `force`, also if keys are not released without it.
 pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_tenant(env)?;
     let tenant = changes.held.tenant();
@@ -41,11 +38,13 @@ pub fn propose(env: &Env, who: &str, force: bool) -> Result<Plan, AdminError> {
     };
     let name = names.name(&node);
     if !force {
-        ensure_roots_open(env, tenant, &names, &node, "pass --force")?;
+        ensure_releases_continue(env, tenant, &names, &node, "pass --force")?;
     }
     let mut warnings: Vec<String> = Vec::new();
     for root in tenant.kept_roots().filter(|root| root.has_custodian(&node)) {
-        warnings.push(match opens(tenant, &names, root, |member| *member != node) || !tenant.needs_root(root) {
+        let alone = Situation::of_root(tenant, root, &Surroundings::of_document(tenant, &names));
+        let opens = alone.after([&Body::DisplaceNode(node)]).shortfall(Operation::BlindRelease).is_none();
+        warnings.push(match opens || !tenant.needs_root(root) {
             true => format!("{name} is a custodian of {}; once this takes effect, its share cannot be used", root.id),
             false => format!(
                 "without {name}, too few custodians are left to open the keys under {}. Do not erase their disks",
@@ -71,45 +70,39 @@ pub(crate) fn ensure_endorsable(env: &Env, document: &Document, proposal: &State
     let body = document.graph().get(proposal).and_then(|statement| statement.body());
     let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
     let names = principal_names(env, tenant);
-    ensure_roots_open(env, tenant, &names, node, &format!("run `keymesh tenant displace {} --force`", names.name(node)))
+    ensure_releases_continue(
+        env,
+        tenant,
+        &names,
+        node,
+        &format!("run `keymesh tenant displace {} --force`", names.name(node)),
+    )
 }
 
-/// Returns an error if a needed root can be opened now, but not without this node. `to_force` says how to do it anyway.
-fn ensure_roots_open(
+/// Returns an error if keys are released now, but not without this node. `to_force` says how to do it anyway.
+fn ensure_releases_continue(
     env: &Env,
     tenant: &TenantState,
     names: &Names,
     node: &NodeId,
     to_force: &str,
 ) -> Result<(), AdminError> {
-    let name = names.name(node);
-    for root in tenant.needed_roots().filter(|root| root.live && root.has_custodian(node)) {
-        // A custodian that is only stopped can return, so it counts.
-        if !opens(tenant, names, root, |_| true) || opens(tenant, names, root, |member| member != node) {
-            continue;
-        }
-        // Admins have to be able to displace nodes that were destroyed.
-        if presence::running(env, env.mesh_document()?, &BTreeSet::from([*node]))?.is_empty() {
-            return Ok(());
-        }
-        let remedy = match root.replaced_by {
-            Some(_) => "keep it while `keymesh root replace --status` shows keys that need this root",
-            None => "first give its share to another node with `keymesh root reshare`",
-        };
-        let what =
-            format!("without {name}, too few custodians would be left to open the keys under {}", short(&root.id));
-        return Err(AdminError::usage(what).hint(format!("{remedy}; if {name} was stolen, {to_force}")));
+    let Some(stop) = stop_without(tenant, names, &[Body::DisplaceNode(*node)]) else { return Ok(()) };
+    // Admins have to be able to displace nodes that were destroyed.
+    if presence::running(env, env.mesh_document()?, &BTreeSet::from([*node]))?.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    let name = names.name(node);
+    Err(AdminError::usage(format!("without {name}, {}", stop.effect()))
+        .hint(format!("{}; if {name} was stolen, {to_force}", stop.remedy(""))))
 }
 
-/// Returns true if the tenant has enough custodians that `stay` to open a root.
-fn opens(tenant: &TenantState, names: &Names, root: &Root, stay: impl Fn(&NodeId) -> bool) -> bool {
-    let is_able =
-        |member: &&Member| member.can_contribute() && !tenant.lost.contains(&member.node) && stay(&member.node);
-    let has_enough =
-        |committee: &Committee| committee.members.iter().filter(is_able).count() >= committee.quorum().to_open();
-    layout_of(root, tenant, names).iter().all(has_enough)
+/// Returns the releases that these displacements would stop. A node that is only stopped can return, so it counts.
+pub(crate) fn stop_without(tenant: &TenantState, names: &Names, displacements: &[Body]) -> Option<Stop> {
+    let before = Situation::of_tenant(tenant, &Surroundings::of_document(tenant, names));
+    // Custodians that count approvals are needed for changes, too, which a displacement may stop.
+    let releases = before.releases().filter(|release| *release != Operation::ApprovedRelease);
+    Stop::by(tenant, &before, displacements, releases.chain([Operation::OldRelease]))
 }
 
 /// Returns a member of the mesh that was displaced from the tenant, by its name or id.

@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use keymesh_admin::report::layout::{Committee, Member};
 use keymesh_admin::report::outcome::{SentReport, SentStatement, StatementStatus};
 use keymesh_admin::report::replaced_roots::{Progress, Readers, ReplacedRoot};
 use keymesh_admin::report::status::{NodeAnswer, NodeReport};
+use keymesh_advisor::situation::{Committee, Member};
 use keymesh_wire::api::{DocumentStatus, PeerStatus, Status};
 use keymesh_wire::ids::{DocumentId, MeshId, NodeId, RootId, StatementId};
 use keymesh_wire::suite::Level;
@@ -99,11 +99,11 @@ pub fn named(letter: &str, places: &[&str], threshold: usize, faults: usize) -> 
             zone: (*zone).to_owned(),
             provider: zone.split('/').next().unwrap_or_default().to_owned(),
             own: false,
-            placed: true,
-            fenced: false,
+            is_lessee: true,
+            hindrance: None,
         }
     };
-    Committee { members: places.iter().enumerate().map(member).collect(), threshold, faults }
+    Committee { members: places.iter().enumerate().map(member).collect(), threshold, faults, is_frozen: false }
 }
 
 /// Returns a replaced root in this state.

@@ -1,6 +1,7 @@
 //! Words for states, classes and parties that several reports and errors name.
 
 pub use keymesh_advisor::words::holder_names;
+pub use keymesh_advisor::words::machine;
 pub(crate) use keymesh_advisor::words::state_word;
 use keymesh_wire::body::{CustodyClass, HolderSet, Subject};
 use keymesh_wire::time::WallTime;
@@ -35,11 +36,6 @@ pub(crate) fn subject_words(subject: &Subject) -> String {
 /// Returns the provider of a node, and says if the hardware belongs to the tenant itself.
 pub(crate) fn provider_words(provider: &str, own: bool) -> String {
     if own { format!("{provider} (own hardware)") } else { provider.to_owned() }
-}
-
-/// Returns the machine's part of an instance id, as in the cloud's console.
-pub fn machine(instance: &str) -> &str {
-    instance.rsplit(':').next().unwrap_or(instance)
 }
 
 /// Returns the name of the holder with this share index.

@@ -10,8 +10,9 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
 use super::list::CUSTODIAN_WITHOUT_BACKUP;
-use super::{BackupFailure, Condition, Finding, NodeFacts, Subject, Surroundings};
+use super::{BackupFailure, Condition, Finding, NodeFacts, Subject};
 use crate::partial_state::PartialState;
+use crate::situation::Surroundings;
 use crate::words::moment;
 
 /// The lag from which a backup is reported. An idle node writes once a minute.

@@ -1,161 +1,104 @@
-//! How many custodians a root's committees can lose, and what stops without them.
+//! The conditions of custodians, lessees and tokens. They put the [`Situation`] into words.
 
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::providers_that_open_alone;
-use keymesh_mesh::state::tenant::{EditionDelay, Root, RootCommittee};
-use keymesh_wire::body::{CustodyClass, Scope};
-use keymesh_wire::ids::{NodeId, RootId};
+use keymesh_mesh::state::tenant::{EditionDelay, Root};
 use keymesh_wire::printable::count;
 
-use super::Surroundings;
-use super::lost_roots::{is_given_up, is_lost};
 use super::tenant::some_of;
 use crate::root_options;
+use crate::situation::{Custody, Hindrance, Need, Operation, Part, RootFacts, Situation, Surroundings};
 
-/// A committee of a root in use.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CommitteeHealth {
-    pub root: RootId,
-    /// Its number in the root, from 1.
-    pub number: usize,
-    pub custodians: usize,
-    /// The number of custodians that can contribute now.
-    pub able: usize,
-    /// The number of custodians that releases need.
-    pub threshold: usize,
-    /// The number of custodians that have to vote for a new machine.
-    pub votes: usize,
-    /// The number of custodians that have to agree on a change of rights.
-    pub changes: usize,
-}
-
-impl CommitteeHealth {
-    fn of(root: RootId, number: usize, committee: &RootCommittee, able: usize) -> Self {
-        let quorum = committee.spec.quorum();
-        Self {
-            root,
-            number,
-            custodians: quorum.members,
-            able,
-            threshold: quorum.to_open(),
-            votes: quorum.to_enrol(),
-            changes: quorum.to_agree(),
+/// Returns the first committee that has too few custodians for an operation. A frozen one has its own condition.
+fn short_committee(situation: &Situation, operation: Operation) -> Option<(&RootFacts, usize, Need<'_>)> {
+    situation.needs(operation).into_iter().find_map(|need| match need.part {
+        Part::Committee(root, place) if need.spare().is_none() && !root.committees[place].is_frozen => {
+            Some((root, place, need))
         }
-    }
-
-    /// Returns how many custodians the committee can lose before it opens no more keys, or `None` if it opens none now.
-    pub fn spare(&self) -> Option<usize> {
-        self.able.checked_sub(self.threshold)
-    }
+        _ => None,
+    })
 }
 
-/// Returns the committees of the roots in use, with the custodians that can contribute.
-pub fn committees(state: &TenantState, around: &Surroundings) -> Vec<CommitteeHealth> {
-    roots_in_use(state).flat_map(|root| health_of(state, root, around)).collect()
-}
-
-/// Returns the roots that releases of keys' newest versions depend on.
-pub(super) fn roots_in_use(state: &TenantState) -> impl Iterator<Item = &Root> {
-    state.kept_roots().filter(|root| !has_only_old_versions(state, root) && !is_given_up(state, &root.id))
-}
-
-/// Returns true if a root is retired, and the newest versions of all keys open without it.
-fn has_only_old_versions(state: &TenantState, root: &Root) -> bool {
-    root.retired && state.usage_of(&root.id).is_over(true)
-}
-
-fn health_of(state: &TenantState, root: &Root, around: &Surroundings) -> Vec<CommitteeHealth> {
-    let health = |(number, committee): (usize, &RootCommittee)| {
-        let is_able = |node: &&NodeId| around.of_custodian(state, (root.id, committee), node).is_none();
-        CommitteeHealth::of(root.id, number, committee, committee.spec.members.iter().filter(is_able).count())
-    };
-    (1..).zip(&root.committees).map(health).collect()
-}
-
-/// Describes a committee of this root that has too few custodians to open it.
-pub(super) fn shortfall(state: &TenantState, root: &Root, around: &Surroundings) -> Option<String> {
-    let short = health_of(state, root, around).into_iter().find(|committee| committee.spare().is_none())?;
-    Some(describe(state, root, around, (short.able, short.custodians, short.threshold)))
-}
-
-/// Too few custodians answer to open keys. A lost root counts only if no other one is left.
-pub(super) fn too_few(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let (lost, left): (Vec<&Root>, Vec<&Root>) = roots_in_use(state).partition(|root| is_lost(state, &root.id));
-    let roots = if left.is_empty() { lost } else { left };
-    let (root, numbers) = roots.into_iter().find_map(|root| Some((root.id, shortfall(state, root, around)?)))?;
-    Some(if roots_in_use(state).count() > 1 { format!("for root_{}…, {numbers}", root.short()) } else { numbers })
+/// Too few custodians answer to open keys.
+pub(super) fn too_few(_: &TenantState, situation: &Situation) -> Option<String> {
+    let (root, _, need) = short_committee(situation, Operation::BlindRelease)?;
+    let numbers = describe(situation, &need);
+    Some(match root.id.filter(|_| situation.roots().len() > 1) {
+        Some(root) => format!("for root_{}…, {numbers}", root.short()),
+        None => numbers,
+    })
 }
 
 /// Too few custodians answer to open the older versions under a retired root.
-pub(super) fn closed_old_versions(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let mut roots = state.kept_roots().filter(|root| has_only_old_versions(state, root) && !is_lost(state, &root.id));
-    roots.find_map(|root| shortfall(state, root, around))
+pub(super) fn closed_old_versions(_: &TenantState, situation: &Situation) -> Option<String> {
+    situation.shortfall(Operation::OldRelease).map(|need| describe(situation, &need))
+}
+
+/// Keys open, but too few custodians answer to count approvals.
+pub(super) fn uncounted_approvals(_: &TenantState, situation: &Situation) -> Option<String> {
+    let is_relevant = situation.keys.need_approvals && situation.shortfall(Operation::BlindRelease).is_none();
+    situation.shortfall(Operation::ApprovedRelease).filter(|_| is_relevant).map(|need| describe(situation, &need))
 }
 
 /// The keys of a hardware term are out of reach.
-pub(super) fn no_hardware_term(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let mut terms = roots_in_use(state).flat_map(|root| &root.hardware);
-    let can_use = |node: &NodeId| around.of_node(state, node).is_none() && !around.without_token.contains(node);
-    let silent = terms.find(|served| !state.servers_of(served).iter().any(can_use))?;
-    Some(format!("hardware term {}", silent.term.name))
+pub(super) fn no_hardware_term(_: &TenantState, situation: &Situation) -> Option<String> {
+    let is_lacking = |need: &Need<'_>| matches!(need.part, Part::Token(..)) && need.spare().is_none();
+    situation.needs(Operation::BlindRelease).into_iter().find(is_lacking).map(|need| describe(situation, &need))
 }
 
 /// A release got no lease or too few partials although enough custodians are connected.
 pub(super) fn no_lease(state: &TenantState, around: &Surroundings) -> Option<String> {
-    (around.without_lease.contains(&state.tenant) && too_few(state, around).is_none()).then(String::new)
+    let is_unexplained = || too_few(state, &Situation::of_tenant(state, around)).is_none();
+    (around.without_lease.contains(&state.tenant) && is_unexplained()).then(String::new)
 }
 
 /// The tenant has leased keys, and no node can release them.
-pub(super) fn no_lessee(state: &TenantState, around: &Surroundings) -> Option<String> {
-    missing_lessees(state, around).filter(|_| has_leased_keys(state))
-}
-
-pub(crate) fn has_leased_keys(state: &TenantState) -> bool {
-    let mut leased = state.keyrings.iter().filter(|(_, keyring)| keyring.class != CustodyClass::Quorum);
-    leased.any(|(id, _)| state.keys_in(&Scope::Keyring(*id)) > 0)
-}
-
-/// Names the nodes that may lease, if none of them can.
-pub(super) fn missing_lessees(state: &TenantState, around: &Surroundings) -> Option<String> {
-    let lessees = state.nodes.values().filter(|placed| placed.lessee);
-    let hindered: Option<Vec<_>> =
-        lessees.map(|placed| Some((around.of_lessee(state, &placed.node)?, placed.node))).collect();
-    Some(around.name_hindered(hindered?.into_iter()).join("; "))
+pub(super) fn no_lessee(_: &TenantState, situation: &Situation) -> Option<String> {
+    let is_lacking =
+        |need: &Need<'_>| situation.keys.has_leased && need.part == Part::Lessees && need.spare().is_none();
+    situation.needs(Operation::LeasedRelease).into_iter().find(is_lacking).map(|need| describe(situation, &need))
 }
 
 /// Too few custodians answer to agree on changes, although keys are released.
-pub(super) fn stuck_changes(state: &TenantState, around: &Surroundings) -> Option<String> {
-    roots_in_use(state).find_map(|root| {
-        let mut committees = health_of(state, root, around).into_iter();
-        let short = committees.find(|committee| committee.spare().is_some() && committee.able < committee.changes)?;
-        Some(
-            describe(state, root, around, (short.able, short.custodians, short.changes))
-                + &selection(state, root, short.number - 1),
-        )
+pub(super) fn stuck_changes(state: &TenantState, situation: &Situation) -> Option<String> {
+    situation.needs(Operation::RightsChange).into_iter().find_map(|need| match need.part {
+        Part::Committee(root, place)
+            if need.spare().is_none() && root.committees[place].spare(Operation::BlindRelease).is_some() =>
+        {
+            Some(describe(situation, &need) + &selection(state, state.roots.get(&root.id?)?, place))
+        }
+        _ => None,
     })
 }
 
 /// The loss of one more custodian stops releases, although the committee was planned to survive it.
 pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<String> {
-    if too_few(state, around).is_some() {
+    let situation = Situation::of_tenant(state, around);
+    if too_few(state, &situation).is_some() {
         return None;
     }
-    let of_root = |root: &Root| {
-        root.committees.iter().enumerate().filter(|_| !is_lost(state, &root.id)).find_map(|(place, committee)| {
-            let is_safe = |node: &&NodeId| {
-                let has_share = committee.holders.contains(*node) && !around.without_share.contains(&(**node, root.id));
-                has_share && around.of_custodian(state, (root.id, committee), node).is_none()
-            };
-            let (members, threshold) = (&committee.spec.members, committee.spec.quorum().to_open());
-            let safe = members.iter().filter(is_safe).count();
-            (members.len() > threshold && safe <= threshold).then(|| {
-                describe(state, root, around, (safe, members.len(), threshold)) + &selection(state, root, place)
-            })
-        })
-    };
-    roots_in_use(state).find_map(of_root)
+    situation.needs(Operation::BlindRelease).into_iter().find_map(|need| {
+        let Part::Committee(facts, place) = need.part else { return None };
+        let (root, committee) = (state.roots.get(&facts.id?)?, &facts.committees[place]);
+        // The share of an earlier epoch is no reserve.
+        let lacks_share =
+            |node| !root.committees[place].holders.contains(&node) || around.without_share.contains(&(node, root.id));
+        let need = Need { able: committee.without(|member| lacks_share(member.node)).able(), ..need };
+        let is_planned =
+            committee.members.len() > need.needed && !committee.is_frozen && facts.custody != Custody::Lost;
+        (is_planned && need.able <= need.needed).then(|| describe(&situation, &need) + &selection(state, root, place))
+    })
+}
+
+/// The failure of one zone stops key releases that work while all nodes run.
+pub(super) fn one_zone(state: &TenantState, _: &Surroundings) -> Option<String> {
+    let situation = Situation::of_tenant(state, &Surroundings::of_document(state, &Default::default()));
+    // Without enough custodians, as after a restore, no zone is the cause.
+    let working = situation.releases().filter(|release| situation.shortfall(*release).is_none());
+    let zones = BTreeSet::from_iter(working.flat_map(|release| situation.tolerance(release).stopped_by_zones));
+    some_of(zones.into_iter().collect())
 }
 
 /// A provider has enough shares to open a root alone. Without the admins' acceptance, that happens only if they place a
@@ -193,18 +136,16 @@ pub(super) fn selection(state: &TenantState, root: &Root, place: usize) -> Strin
     if options.is_empty() { options } else { format!(" (to reshare, add `{}`)", options.trim_start()) }
 }
 
-/// Describes how many custodians of a root can contribute, and names the others with their reasons.
-fn describe(
-    state: &TenantState,
-    root: &Root,
-    around: &Surroundings,
-    (able, members, needed): (usize, usize, usize),
-) -> String {
-    let hindered = root.committees.iter().flat_map(|committee| {
-        let members = committee.spec.members.iter();
-        members.filter_map(move |node| Some((around.of_custodian(state, (root.id, committee), node)?, *node)))
-    });
-    let mut parts = vec![format!("{able} of {} can contribute, and {needed} are needed", count(members, "custodian"))];
-    parts.extend(around.name_hindered(hindered));
-    parts.join("; ")
+/// Describes how many nodes of a group can contribute, and names the others with their reasons.
+pub(super) fn describe(situation: &Situation, Need { part, able, needed }: &Need<'_>) -> String {
+    match *part {
+        Part::Committee(root, place) => {
+            let members = count(root.committees[place].members.len(), "custodian");
+            let hindered = Hindrance::name_all(root.committees.iter().flat_map(|committee| &committee.members));
+            [vec![format!("{able} of {members} can contribute, and {needed} are needed")], hindered].concat().join("; ")
+        }
+        Part::Token(_, name) => format!("hardware term {name}"),
+        Part::Lessees => Hindrance::name_all(situation.nodes().filter(|node| node.is_lessee)).join("; "),
+        Part::Voters | Part::Writers => format!("{able} can contribute, and {needed} are needed"),
+    }
 }

@@ -4,9 +4,9 @@ use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Fleet;
 use keymesh_wire::printable::count;
 
-use super::Surroundings;
 use super::tenant::some_of;
 use crate::fleets::{FleetStatus, Obstacle, has_reached_limit};
+use crate::situation::Surroundings;
 use crate::words::moment;
 
 pub(super) fn closed(tenant: &TenantState, _: &Surroundings) -> Option<String> {

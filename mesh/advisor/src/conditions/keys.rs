@@ -12,11 +12,10 @@ use keymesh_wire::printable::count;
 use keymesh_wire::rfc3339;
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::Surroundings;
-use super::lost_roots::is_lost;
 use super::tenant::some_of;
 use crate::expiry::{Certificates, Stage};
 use crate::paths::{key_path, scope_path};
+use crate::situation::{Surroundings, is_lost};
 
 /// A quota is nearly reached if more than nine tenths of it are used.
 const QUOTA_TENTHS: u64 = 9;

@@ -23,7 +23,8 @@ pub const NO_HARDWARE_TERM: &str = "no-hardware-term";
 pub(crate) const SUSPENDED_CUSTODY: &str = "suspended-custody";
 pub const LOST_ROOT: &str = "lost-root";
 pub(super) const LOST_VERSIONS: &str = "lost-versions";
-pub(crate) const NO_LESSEE: &str = "no-lessee";
+pub const NO_LESSEE: &str = "no-lessee";
+pub(super) const UNCOUNTED_APPROVALS: &str = "uncounted-approvals";
 pub const CUSTODIAN_WITHOUT_BACKUP: &str = "custodian-without-backup";
 pub(super) const OLDER_MESH_RULES: &str = "older-mesh-rules";
 pub const STUCK_CHANGES: &str = "stuck-changes";
@@ -106,7 +107,7 @@ pub static CONDITIONS: &[Condition] = &[
         )
         // If no other root is left, the next condition applies, too.
         .stops(Stops::Part),
-    Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Tenant(custody::too_few))
+    Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Situation(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
         .remedy(
             "start the missing nodes, and repair those that serve no agents; if their disks are lost and the root has \
@@ -119,7 +120,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("see the log of this node and of the custodians, and the other warnings of `keymesh status`")
         .after(10)
         .stops(Stops::AfterLeases),
-    Condition::new(NO_HARDWARE_TERM, Critical, Check::Tenant(custody::no_hardware_term))
+    Condition::new(NO_HARDWARE_TERM, Critical, Check::Situation(custody::no_hardware_term))
         .says("no node can use the key of a hardware term, so no keys are released once the current leases end")
         .remedy("start the node next to the token, and check the token")
         .after(10)
@@ -140,9 +141,14 @@ pub static CONDITIONS: &[Condition] = &[
         .says("admins stopped some key releases")
         .remedy("`keymesh halt lift --scope PATH --tenant TENANT`, once the reason is gone")
         .stops(Stops::Part),
-    Condition::new(NO_LESSEE, Critical, Check::Tenant(custody::no_lessee))
+    Condition::new(NO_LESSEE, Critical, Check::Situation(custody::no_lessee))
         .says("no node answers that may release leased keys")
         .remedy("start one, or let another node lease: `keymesh tenant place NODE --tenant TENANT`")
+        .after(10)
+        .stops(Stops::Part),
+    Condition::new(UNCOUNTED_APPROVALS, Critical, Check::Situation(custody::uncounted_approvals))
+        .says("too few custodians answer to count approvals, so keys that need one for each opening are not released")
+        .remedy("start the missing nodes, and repair those that serve no agents")
         .after(10)
         .stops(Stops::Part),
     Condition::new("conflicting-policies", Critical, Check::Tenant(tenant::conflicting_policies))
@@ -209,7 +215,7 @@ pub static CONDITIONS: &[Condition] = &[
             "do not erase them before an admin has moved the root: `keymesh root reshare --to \"T of NODE ...\" \
              --tenant TENANT`; if too few custodians are left, admit the nodes again: `keymesh node admit INVITE`",
         ),
-    Condition::new(STUCK_CHANGES, Warning, Check::Tenant(custody::stuck_changes))
+    Condition::new(STUCK_CHANGES, Warning, Check::Situation(custody::stuck_changes))
         .says("too few custodians answer for new machines, admins, roles and policies")
         .remedy(
             "start them; if their disks are lost: `keymesh root reshare --lost NODE --to \"T of NODE ...\" \
@@ -393,8 +399,8 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("missing-denials", Warning, Check::Tenant(tenant::missing_denials))
         .says("it was restored from a backup, and machines may get keys again that these admins revoked since then")
         .remedy("these admins run `keymesh backup resubmit --tenant TENANT`"),
-    Condition::new("closed-old-versions", Warning, Check::Tenant(custody::closed_old_versions))
-        .says("too few custodians of a retired root answer, so volumes and other data with older versions of keys do not open")
+    Condition::new("closed-old-versions", Warning, Check::Situation(custody::closed_old_versions))
+        .says("too few custodians of a replaced root answer, so volumes and other data with older versions of keys do not open")
         .remedy(
             "start its custodians, or place them again, and keep their disks; `keymesh root replace --status --tenant \
              TENANT` names the keys",
@@ -492,9 +498,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("one-provider", Info, Check::Tenant(custody::one_provider))
         .says("one provider has enough shares of the root key to open it alone")
         .remedy("add nodes elsewhere, then move the keys: `keymesh root replace --to \"T of NODE ...\" --same-holders --tenant TENANT`"),
-    Condition::new("one-zone", Info, Check::Tenant(tenant::one_zone))
+    Condition::new("one-zone", Info, Check::Tenant(custody::one_zone))
         .says("the failure of a single zone stops key releases")
-        .remedy("add custodians in other zones: `keymesh root reshare --to \"T of NODE ...\" --tenant TENANT`"),
+        .remedy("place lessees and tokens in several zones, and add custodians in other ones: `keymesh root reshare --to \"T of NODE ...\" --tenant TENANT`"),
     Condition::new("one-operator", Info, Check::Mesh(mesh::one_operator))
         .says("only one operator can change the mesh, and the loss of this key is final")
         .remedy("`keymesh admin add NAME=ID --mesh`"),
@@ -523,7 +529,9 @@ impl Condition {
     const fn new(code: &'static str, severity: Severity, check: Check) -> Self {
         let is_limit = matches!(severity, Critical) || matches!(check, Check::Node(_));
         let details_for = match check {
-            Check::Mesh(_) | Check::Tenant(_) | Check::Keys(_) | Check::Limit(_) => Audience::Readers,
+            Check::Mesh(_) | Check::Tenant(_) | Check::Situation(_) | Check::Keys(_) | Check::Limit(_) => {
+                Audience::Readers
+            }
             // They name nodes, which `/healthz` has always done.
             Check::Node(_) | Check::Survey(_) => Audience::Everyone,
         };

@@ -3,10 +3,9 @@
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::{count, list_words};
-use keymesh_wire::quorum::Quorum;
 
-use super::Surroundings;
 use super::tenant::{only_admin, overdue_backup, too_few_admins, waiting};
+use crate::situation::{Need, Operation, Situation, Surroundings};
 
 pub(super) fn halted(mesh: &MeshState, _: &Surroundings) -> Option<String> {
     // A halt with an end waits for a second operator and has no effect.
@@ -32,13 +31,10 @@ pub(super) fn silent_nodes(mesh: &MeshState, around: &Surroundings) -> Option<St
 
 /// Too few voters of the mesh answer.
 pub(super) fn stuck_changes(mesh: &MeshState, around: &Surroundings) -> Option<String> {
-    let (voters, needed) = (mesh.voters.len(), Quorum::of_voters(mesh.voters.len()).to_agree());
-    let silent: Vec<&NodeId> = mesh.voters.iter().filter(|node| !around.up.contains(*node)).collect();
-    let able = voters - silent.len();
-    (mesh.block > 0 && able < needed).then(|| {
-        let missing = around.name_all(silent);
-        format!("{able} of {} answer, and {needed} are needed; missing: {missing}", count(voters, "voter"))
-    })
+    let situation = Situation::of_mesh(mesh, around);
+    let Need { able, needed, .. } = situation.shortfall(Operation::RightsChange).filter(|_| mesh.block > 0)?;
+    let missing = around.name_all(mesh.voters.difference(&around.up));
+    Some(format!("{able} of {} answer, and {needed} are needed; missing: {missing}", count(mesh.voters.len(), "voter")))
 }
 
 /// Removed nodes vote until more than half of the operators have removed them.

@@ -13,11 +13,10 @@ use keymesh_wire::rfc3339;
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::Surroundings;
-use super::custody::{roots_in_use, selection};
-use super::lost_roots::is_lost;
+use super::custody::selection;
 use crate::paths::scope_path;
 use crate::proposal::summary::waived;
+use crate::situation::{Surroundings, is_given_up, is_lost};
 
 const DAY: Millis = Millis::seconds(24 * 3600);
 /// The age at which a backup is too old.
@@ -62,9 +61,10 @@ pub(super) fn missing_denials(tenant: &TenantState, _: &Surroundings) -> Option<
 /// Nobody could give a root to new custodians.
 pub(super) fn unrecoverable_roots(tenant: &TenantState, _: &Surroundings) -> Option<String> {
     let waits = if tenant.needs_backups() { ", so new disks wait for their keys" } else { "" };
+    let has_several = tenant.kept_roots().filter(|root| !is_given_up(tenant, &root.id)).count() > 1;
     let describe = |root: RootId| match tenant.roots.get(&root).and_then(|root| root.replaced_by) {
         Some(_) => format!("a replaced root that keys still need (add `--root {root}`)"),
-        None if roots_in_use(tenant).count() > 1 => format!("root {root} (add `--root root_{}`){waits}", root.short()),
+        None if has_several => format!("root {root} (add `--root root_{}`){waits}", root.short()),
         None => format!("root {root}{waits}"),
     };
     // Only custodians can give shares to new holders.
@@ -196,22 +196,6 @@ pub(super) fn drills(tenant: &TenantState, around: &Surroundings) -> Option<Stri
         })
     });
     some_of(overdue.collect())
-}
-
-/// One zone has so many custodians that its failure stops releases.
-pub(super) fn one_zone(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    let zone = |node: &NodeId| tenant.nodes.get(node).map(|placement| placement.zone.as_str());
-    let zones: BTreeSet<&str> = tenant.nodes.values().map(|placement| placement.zone.as_str()).collect();
-    let committees = || roots_in_use(tenant).flat_map(|root| &root.committees);
-    let stops = |lost: &&str| {
-        committees().any(|committee| {
-            let placed = || committee.spec.members.iter().filter_map(zone);
-            let needed = committee.spec.quorum().to_open();
-            // Without enough custodians, as after a restore, no zone is the cause.
-            placed().count() >= needed && placed().filter(|zone| zone != lost).count() < needed
-        })
-    };
-    some_of(zones.into_iter().filter(stops).map(str::to_owned).collect())
 }
 
 pub(super) fn one_admin(tenant: &TenantState, _: &Surroundings) -> Option<String> {

@@ -10,7 +10,11 @@ use keymesh_wire::body::{
 };
 use keymesh_wire::suite::LEVEL;
 
+use keymesh_wire::ids::RootId;
+use keymesh_wire::time::WallTime;
+
 use super::*;
+use crate::situation::Hindrance;
 use crate::test_tenant::{NOW, TestTenant, folded};
 
 const DAY: Millis = Millis::seconds(86_400);
@@ -229,14 +233,18 @@ fn custodians_that_answer_but_cannot_serve_do_not_count() {
     tenant.level = Some(LEVEL);
     let (three, n3) = (reaching(&NODES[..3], NOW), who("n3"));
     let root = tenant.live_root().expect("a root");
-    assert!(of_root(&tenant, root, &three).is_none());
+    assert!(of_release(&tenant, root, Operation::BlindRelease, &three).is_none());
     let old = Surroundings { levels: [(n3, Level(3))].into(), ..three.clone() };
     assert!(codes(&of_tenant(&tenant, &old)).contains(&"outdated-nodes"));
     let hindered = [Hindrance::NotServing, Hindrance::WithoutData, Hindrance::Fenced]
         .map(|hindrance| Surroundings { hindered: [(n3, hindrance)].into(), ..three.clone() });
     for around in hindered.iter().chain([&old]) {
         assert!(codes(&of_tenant(&tenant, around)).contains(&"too-few-custodians"), "{around:?}");
-        assert!(of_root(&tenant, root, around).is_some_and(|found| found.details.contains("n3")), "{around:?}");
+        assert!(
+            of_release(&tenant, root, Operation::BlindRelease, around)
+                .is_some_and(|found| found.details.contains("n3")),
+            "{around:?}"
+        );
     }
     tenant.cloned.insert(n3);
     assert!(codes(&of_tenant(&tenant, &three)).contains(&"too-few-custodians"));
@@ -376,4 +384,19 @@ fn strangers_see_no_names_of_a_tenant() {
     for public in public(&found).iter().filter(|public| public.condition.details_for == Audience::Readers) {
         assert!(public.what.starts_with("1 tenant: ") && public.what.ends_with(public.condition.sentence));
     }
+}
+
+#[test]
+fn two_missing_custodians_of_five_stop_only_the_keys_that_need_approvals() {
+    let mut test = TestTenant::new();
+    let releases = |test: &TestTenant| {
+        let found = of_releases(folded(&test.tenant).tenant().expect("a tenant"), &reaching(&NODES[..3], NOW));
+        Releases::under(found.iter().map(|finding| finding.condition), None)
+    };
+    assert_eq!(releases(&test), Releases::Work);
+    test.tenant.sign(
+        "ann",
+        &keymesh_documents::policy("permit (principal, action, resource) when { context.approvals > 1 };"),
+    );
+    assert_eq!(releases(&test), Releases::Part);
 }

@@ -9,7 +9,7 @@ use keymesh_wire::body::{CommitteeSpec, Placement};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::{count, list_words};
 
-use super::{Answers, Operation, Plan, PlannedCommittee, PlannedNode, Tolerance};
+use crate::situation::{Committee, Member, Operation, Situation, Tolerance};
 
 /// The operations that need different numbers of custodians, each with the effect of its failure.
 const COMPARED: [(Operation, &str); 4] = [
@@ -71,30 +71,14 @@ fn new_failures(before: &Tolerance, after: &Tolerance) -> Vec<String> {
 }
 
 fn tolerances(committees: &[CommitteeSpec], placed: &BTreeMap<NodeId, Placement>) -> Vec<Tolerance> {
-    let node = |id: &NodeId| {
+    let member = |id: &NodeId| {
+        let member = Member::new(*id, String::new(), placed.get(id));
         // The tenant does not record where a displaced custodian was, so it counts as the only one there.
-        let unknown = || format!("of who_{}…", id.short());
-        let placement = placed.get(id);
-        PlannedNode {
-            name: id.to_string(),
-            zone: placement.map_or_else(unknown, |at| at.zone.clone()),
-            provider: placement.map_or_else(unknown, |at| at.provider.clone()),
-            own: placement.is_some_and(|at| at.own),
-            custodian: true,
-        }
+        let unknown = format!("of who_{}…", id.short());
+        if placed.contains_key(id) { member } else { Member { zone: unknown.clone(), provider: unknown, ..member } }
     };
-    let committee = |spec: &CommitteeSpec| PlannedCommittee {
-        nodes: spec.members.iter().map(ToString::to_string).collect(),
-        threshold: spec.threshold,
-        faults: spec.faults.into(),
-    };
-    let plan = Plan {
-        answers: Answers::default(),
-        nodes: committees.iter().flat_map(|spec| &spec.members).map(node).collect(),
-        committees: committees.iter().map(committee).collect(),
-        accepted_provider: None,
-    };
-    COMPARED.into_iter().map(|(operation, _)| plan.tolerance(operation)).collect()
+    let situation = Situation::of_layout(&Vec::from_iter(committees.iter().map(|spec| Committee::of(spec, member))));
+    COMPARED.map(|(operation, _)| situation.tolerance(operation)).into()
 }
 
 #[cfg(test)]

@@ -2,51 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_wire::quorum::Quorum;
+use keymesh_wire::ids::NodeId;
 use serde::Serialize;
 
-use super::{Plan, PlannedCommittee, PlannedNode};
-
-/// Something that needs custodians.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Operation {
-    /// A node without a lease releases a key of a leased keyring. Nodes with a lease need no custodians until it ends.
-    LeasedRelease,
-    /// A key of a quorum keyring is released, which no node can read.
-    BlindRelease,
-    /// A new machine enrols.
-    Enrolment,
-    /// A right is granted, which takes effect in a block.
-    RightsChange,
-    /// The shares of the root move to other nodes.
-    ShareChange,
-    /// A revocation takes effect everywhere.
-    Revocation,
-}
-
-impl Operation {
-    pub const ALL: [Self; 6] = [
-        Self::LeasedRelease,
-        Self::BlindRelease,
-        Self::Enrolment,
-        Self::RightsChange,
-        Self::ShareChange,
-        Self::Revocation,
-    ];
-}
-
-/// The failures that an operation survives.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Tolerance {
-    pub operation: Operation,
-    /// The number of nodes that can fail together, whichever they are.
-    pub nodes: usize,
-    /// The zones whose loss stops the operation.
-    pub stopped_by_zones: Vec<String>,
-    /// The providers whose loss stops the operation.
-    pub stopped_by_providers: Vec<String>,
-}
+use super::{Plan, PlannedNode};
+use crate::situation::{Committee, Member, Operation, Situation, Tolerance};
 
 /// Nodes that fail together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -65,77 +25,31 @@ pub struct BreakingPoint {
     pub one_more: String,
 }
 
-/// Returns the number of a committee's members that an operation needs.
-pub(super) fn needed(operation: Operation, quorum: Quorum) -> usize {
-    match operation {
-        Operation::LeasedRelease | Operation::BlindRelease => quorum.to_open(),
-        Operation::Enrolment => quorum.to_enrol(),
-        Operation::RightsChange | Operation::ShareChange => quorum.to_agree(),
-        Operation::Revocation => quorum.to_deny(),
-    }
-}
-
-impl PlannedCommittee {
-    /// Returns the number of members without which an operation still works.
-    fn spare(&self, operation: Operation) -> usize {
-        self.nodes.len().saturating_sub(needed(operation, self.quorum()))
-    }
-}
-
 impl Plan {
-    /// Returns true if an operation works while the nodes with these names are down.
-    pub fn works(&self, operation: Operation, down: &BTreeSet<&str>) -> bool {
-        let has_enough = |committee: &PlannedCommittee| {
-            committee.nodes.iter().filter(|node| down.contains(node.as_str())).count() <= committee.spare(operation)
+    /// Returns the situation of the planned mesh, while all nodes run.
+    pub fn situation(&self) -> Situation {
+        let (root, placed) = self.root();
+        let member = |node: &NodeId| {
+            Member::new(*node, self.nodes[usize::from(node.as_bytes()[0])].name.clone(), placed.get(node))
         };
-        match operation {
-            // One committee that knows of it is enough, because nothing opens without it.
-            Operation::Revocation => self.committees.iter().any(has_enough),
-            Operation::LeasedRelease
-            | Operation::BlindRelease
-            | Operation::Enrolment
-            | Operation::RightsChange
-            | Operation::ShareChange => self.committees.iter().all(has_enough),
-        }
+        Situation::of_layout(&Vec::from_iter(root.committees.iter().map(|spec| Committee::of(spec, member))))
     }
 
     /// Returns the failures that each operation survives.
     pub fn tolerances(&self) -> Vec<Tolerance> {
-        Operation::ALL.into_iter().map(|operation| self.tolerance(operation)).collect()
-    }
-
-    pub(super) fn tolerance(&self, operation: Operation) -> Tolerance {
-        let spare = self.committees.iter().map(|committee| committee.spare(operation));
-        let nodes = match operation {
-            // Each committee has to lose one more than it can spare.
-            Operation::Revocation => spare.map(|spare| spare + 1).sum::<usize>().saturating_sub(1),
-            Operation::LeasedRelease
-            | Operation::BlindRelease
-            | Operation::Enrolment
-            | Operation::RightsChange
-            | Operation::ShareChange => spare.min().unwrap_or_default(),
-        };
-        let stopped_by = |part: fn(&PlannedNode) -> &str| -> Vec<String> {
-            let stops = |name: &&str| !self.works(operation, &self.names_in(part, name));
-            self.parts(part).into_iter().filter(stops).map(str::to_owned).collect()
-        };
-        Tolerance {
-            operation,
-            nodes,
-            stopped_by_zones: stopped_by(|node| &node.zone),
-            stopped_by_providers: stopped_by(|node| &node.provider),
-        }
+        let situation = self.situation();
+        Operation::OF_LAYOUT.map(|operation| situation.tolerance(operation)).into()
     }
 
     /// Returns all failures of zones and providers that key releases survive, and last the nodes of the breaking point.
     pub fn survived_failures(&self) -> Vec<Failure> {
         type Part = fn(&PlannedNode) -> &str;
         let parts: [(&str, Part); 2] = [("zone", |node| &node.zone), ("provider", |node| &node.provider)];
-        let mut survived = Vec::new();
+        let (situation, mut survived) = (self.situation(), Vec::new());
         for (kind, part) in parts {
             for name in self.parts(part) {
                 let nodes = self.names_in(part, name);
-                if self.works(Operation::BlindRelease, &nodes) {
+                if situation.without(|node| nodes.contains(&*node.name)).shortfall(Operation::BlindRelease).is_none() {
                     let nodes = nodes.into_iter().map(str::to_owned).collect();
                     survived.push(Failure { what: format!("{kind} {name}"), nodes });
                 }
@@ -148,10 +62,12 @@ impl Plan {
 
     /// Returns the smallest failure that stops key releases: in the committee that can spare the fewest custodians.
     pub fn breaking_point(&self) -> BreakingPoint {
-        let weakest = self.committees.iter().min_by_key(|committee| committee.spare(Operation::BlindRelease));
-        let weakest = weakest.expect("a plan has a committee");
-        let (survived, others) = weakest.nodes.split_at(weakest.spare(Operation::BlindRelease));
-        BreakingPoint { survived: survived.to_vec(), one_more: others[0].clone() }
+        let situation = self.situation();
+        let spare = |committee: &Committee| committee.margins().releases;
+        let weakest = situation.committees().min_by_key(|committee| spare(committee)).expect("a plan has a committee");
+        let mut survived = weakest.names();
+        let one_more = survived.split_off(spare(weakest)).swap_remove(0);
+        BreakingPoint { survived, one_more }
     }
 
     /// Returns the names of all zones or providers, in the order of the nodes.

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use keymesh_wire::quorum::Quorum;
 
 use super::answers::{Answers, FailureDomain};
-use super::failures::{Operation, needed};
+use crate::situation::Operation;
 
 /// The maximum number of custodians in a committee. More never make another wish possible.
 const MAX_CUSTODIANS: u8 = 12;
@@ -146,7 +146,7 @@ impl Candidate<'_> {
     }
 
     fn survives(&self, operation: Operation, with: FailureDomain) -> bool {
-        self.quorum.members - self.lost(with) >= needed(operation, self.quorum)
+        self.quorum.members - self.lost(with) >= operation.needs(self.quorum)
     }
 
     fn fulfils(&self, power: Power, answers: &Answers) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! [`Plan::of`] returns the smallest mesh that fulfils the [`Answers`], or the nearest wishes that are possible. All numbers
 //! follow from the rules that nodes apply to a real mesh: no provider may open the root alone ([`keymesh_mesh::state::layout`])
-//! unless it is the only one, and each [`Operation`] needs its quorum. Equal answers always give the same plan.
+//! unless it is the only one, and each [`Operation`](crate::situation::Operation) needs its quorum. Equal answers always give the same plan.
 //!
 //! The commands that build the mesh are in the command line, and `keymesh-testnet up --plan` starts it.
 
@@ -29,7 +29,7 @@ pub(crate) use answers::FailureDomain;
 pub use answers::{AnswerError, Answers, Hardware};
 pub use comparison::LayoutChange;
 pub use existing::committee_among;
-pub use failures::{BreakingPoint, Failure, Operation, Tolerance};
+pub use failures::{BreakingPoint, Failure};
 use layout::{Choice, Power, Zone};
 pub use requirements::{Distance, NodeSize, RoundTrip};
 pub use successors::Handover;

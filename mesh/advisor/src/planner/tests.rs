@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::situation::Operation;
 
 /// A committee as a set of nodes, written as bits.
 struct Model {
@@ -32,6 +33,7 @@ impl Model {
             Operation::RightsChange | Operation::ShareChange => is_quorum && up >= self.threshold,
             // Even with the dishonest ones, too few members do not know of it.
             Operation::Revocation => n - up + self.faults < self.threshold,
+            other => unreachable!("a layout does not decide {other:?}"),
         }
     }
 }
@@ -39,6 +41,10 @@ impl Model {
 /// Returns the nodes for which `is_in` holds, as bits.
 fn bits(plan: &Plan, is_in: impl Fn(&PlannedNode) -> bool) -> u32 {
     (0..).zip(&plan.nodes).filter(|(_, node)| is_in(node)).fold(0, |bits, (place, _): (u32, _)| bits | 1 << place)
+}
+
+fn opens(plan: &Plan, down: &BTreeSet<&str>) -> bool {
+    plan.situation().without(|node| down.contains(&*node.name)).shortfall(Operation::BlindRelease).is_none()
 }
 
 fn works(committees: &[Model], operation: Operation, up: u32) -> bool {
@@ -122,7 +128,7 @@ proptest! {
             FailureDomain::Provider => bits(&plan, |other| other.provider == node.provider),
         };
         for node in &plan.nodes {
-            for operation in Operation::ALL {
+            for operation in Operation::OF_LAYOUT {
                 let wish = match operation {
                     Operation::LeasedRelease | Operation::BlindRelease => answers.releases_survive,
                     _ => answers.changes_survive,
@@ -146,12 +152,12 @@ proptest! {
         let Ok(plan) = Plan::of(&answers) else { return Ok(()) };
         for failure in plan.survived_failures() {
             let down: BTreeSet<&str> = failure.nodes.iter().map(String::as_str).collect();
-            prop_assert!(plan.works(Operation::BlindRelease, &down), "{:?}", failure);
+            prop_assert!(opens(&plan, &down), "{:?}", failure);
         }
         let BreakingPoint { survived, one_more } = plan.breaking_point();
         let down: BTreeSet<&str> = survived.iter().chain([&one_more]).map(String::as_str).collect();
         prop_assert_eq!(down.len(), survived.len() + 1);
-        prop_assert!(!plan.works(Operation::BlindRelease, &down));
+        prop_assert!(!opens(&plan, &down));
     }
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::{self, CONDITIONS, Check, Condition, Finding, Hindrance, Surroundings};
+use keymesh_advisor::conditions::{self, CONDITIONS, Check, Condition, Finding};
 use keymesh_advisor::fleets::FleetStatus;
-use keymesh_advisor::survival::Reserves;
+use keymesh_advisor::situation::{Hindrance, Situation, Surroundings};
 use keymesh_mesh::state::tenant::{Denial, Root};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, HolderSet, Subject};
@@ -32,6 +32,8 @@ pub struct SummaryQuery {
     levels: BTreeMap<NodeId, Level>,
     #[serde(default)]
     hindered: BTreeMap<NodeId, Hindrance>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    removed: BTreeSet<NodeId>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     backed_up: BTreeMap<NodeId, WallTime>,
     /// The agents and instances that lack approvals.
@@ -40,7 +42,7 @@ pub struct SummaryQuery {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     fleets: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    reserves: bool,
+    situation: bool,
 }
 
 /// Everything in a tenant that needs attention.
@@ -63,7 +65,7 @@ pub struct Summary {
     pub fleets: Vec<FleetStatus>,
     /// Absent unless it was requested, and from nodes of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reserves: Option<Reserves>,
+    pub situation: Option<Situation>,
 }
 
 /// A revocation that too few custodians have stored.
@@ -98,6 +100,7 @@ impl SummaryQuery {
             without_token,
             levels,
             hindered,
+            removed,
             backed_up,
             reasons: _,
             without_lease: _,
@@ -111,10 +114,11 @@ impl SummaryQuery {
             without_token,
             levels,
             hindered,
+            removed,
             backed_up,
             waiting,
             fleets: false,
-            reserves: false,
+            situation: false,
         }
     }
 
@@ -124,10 +128,10 @@ impl SummaryQuery {
         Self { fleets: true, ..self }
     }
 
-    /// Also asks for the facts that decide which losses the tenant survives.
+    /// Also asks for the tenant's situation.
     #[must_use]
-    pub fn with_reserves(self) -> Self {
-        Self { reserves: true, ..self }
+    pub fn with_situation(self) -> Self {
+        Self { situation: true, ..self }
     }
 
     pub fn for_fleets(now: WallTime) -> Self {
@@ -143,10 +147,11 @@ impl SummaryQuery {
             without_token,
             levels,
             hindered,
+            removed,
             backed_up,
             waiting: _,
             fleets: _,
-            reserves: _,
+            situation: _,
         } = self.clone();
         Surroundings {
             now,
@@ -156,6 +161,7 @@ impl SummaryQuery {
             without_token,
             levels,
             hindered,
+            removed,
             backed_up,
             ..Surroundings::default()
         }
@@ -196,7 +202,7 @@ impl Summary {
             proposals: tenant.pending.iter().filter(|one| one.persons.len() < one.required).count(),
             agreed: tenant.pending.iter().filter(|one| one.persons.len() >= one.required).count(),
             fleets: if query.fleets { FleetStatus::all(tenant, query.now) } else { Vec::new() },
-            reserves: query.reserves.then(|| Reserves::of_tenant(tenant, &around)),
+            situation: query.situation.then(|| Situation::of_tenant(tenant, &around)),
         })
     }
 
@@ -213,7 +219,9 @@ impl Summary {
 }
 
 fn of_tenants() -> impl Iterator<Item = &'static Condition> {
-    CONDITIONS.iter().filter(|condition| matches!(condition.check, Check::Tenant(_) | Check::Keys(_)))
+    CONDITIONS
+        .iter()
+        .filter(|condition| matches!(condition.check, Check::Tenant(_) | Check::Situation(_) | Check::Keys(_)))
 }
 
 /// Statements that the caller signed, with their times.

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::conditions::list::{NO_LEASE, NOT_SERVING};
-use keymesh_advisor::conditions::{self, Finding, Hindrance, NodeFacts, PublicCondition, Surroundings};
+use keymesh_advisor::conditions::{self, Finding, NodeFacts, PublicCondition};
+use keymesh_advisor::situation::Surroundings;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::View;
 use keymesh_wire::ids::NodeId;
@@ -42,12 +43,13 @@ pub(crate) fn lacking_ciphertexts(view: &View) -> impl Iterator<Item = &TenantSt
 /// Returns what this node knows besides the state of documents.
 pub(crate) fn surroundings(node: &Node, view: &View) -> Surroundings {
     let up: BTreeSet<NodeId> = node.peers.up().into_iter().chain(node.relayed()).chain([node.me]).collect();
-    // Removed nodes stay connected while they vote.
-    let removed = up.iter().filter(|id| !view.members.contains_key(*id));
+    let placed = view.tenants.values().flat_map(|held| held.tenant().nodes.keys());
+    let removed = up.iter().chain(placed).copied().filter(|id| !view.members.contains_key(id)).collect();
     let boot = clock::now().boot;
     Surroundings {
         now: clock::wall(),
-        hindered: removed.map(|id| (*id, Hindrance::NotServing)).collect(),
+        hindered: BTreeMap::new(),
+        removed,
         backed_up: node.backups.reach().map(|reach| (node.me, reach)).into_iter().collect(),
         levels: node.peers.levels(),
         up,

@@ -1,5 +1,9 @@
 //! Queries that need a document's statements. The core thread has these, so it answers.
 
+use std::collections::BTreeMap;
+
+use keymesh_advisor::disk_requests::{self, Requests};
+use keymesh_advisor::former_nodes::{self, MissingLog};
 use keymesh_advisor::names::Names;
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_entries::changes::{self, Change};
@@ -9,9 +13,10 @@ use keymesh_entries::excerpts::policies::PolicyExcerpt;
 use keymesh_entries::excerpts::summary::{Presence, PresenceQuery};
 use keymesh_entries::{custody, revocations};
 use keymesh_mesh::replica::Replica;
+use keymesh_wire::disks::DiskRequests;
 use keymesh_wire::entries::{DecisionEntry, Stage, StatementPage};
 use keymesh_wire::error::WireError;
-use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
+use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 use tokio::sync::oneshot;
 
@@ -36,6 +41,10 @@ pub enum DocumentQuery {
     Proposals(Vec<StatementId>, Names, oneshot::Sender<Vec<(Change, GatheredDetails)>>),
     /// Everything that waits for the admins.
     Inbox(oneshot::Sender<Result<InboxExcerpt, WireError>>),
+    /// The requests for disks in these answers of the nodes, at this time.
+    Disks(BTreeMap<NodeId, DiskRequests>, WallTime, oneshot::Sender<Requests>),
+    /// The former nodes that could release keys in this period.
+    FormerNodes(Names, (WallTime, Option<WallTime>), oneshot::Sender<Vec<MissingLog>>),
     /// The authors of the policies, and the keys that these name.
     Policies(oneshot::Sender<PolicyExcerpt>),
     /// The number of this author's statements that the document lacks.
@@ -62,6 +71,14 @@ impl DocumentQuery {
             }
             Self::Decisions(to) => drop(to.send(decisions(document))),
             Self::Inbox(to) => drop(to.send(InboxExcerpt::limited(document))),
+            Self::Disks(answers, now, to) => {
+                let Some(tenant) = document.tenant() else { return };
+                drop(to.send(disk_requests::all(document, tenant, &answers, now)));
+            }
+            Self::FormerNodes(names, period, to) => {
+                let Some(tenant) = document.tenant() else { return };
+                drop(to.send(former_nodes::without_log(document, tenant, &names, period, |_| false)));
+            }
             Self::Policies(to) => drop(to.send(PolicyExcerpt::of(document))),
             Self::Presence(author, query, to) => drop(to.send(Presence::of(document, &author, &query))),
             Self::Changes(names, to) => drop(to.send(changes::latest(document, &with_former(names, document)))),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use keymesh_advisor::access::{Access, Machines, holders, purpose};
 use keymesh_advisor::fleets::Obstacle;
+use keymesh_advisor::former_nodes;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::proposal::Details;
@@ -203,15 +204,33 @@ impl Node {
             .await
     }
 
+    /// Names the former nodes that could release keys in a period, if there are any.
+    ///
+    /// # Errors
+    /// [`WireError::refused`], [`Code::Unavailable`].
+    pub(crate) async fn former_logs(
+        &self,
+        caller: &Caller,
+        period: (WallTime, Option<WallTime>),
+    ) -> Result<Option<String>, WireError> {
+        self.visible_tenant(caller)?;
+        let (to, former) = oneshot::channel();
+        let query = DocumentQuery::FormerNodes(self.names_of_nodes(), period, to);
+        Ok(former_nodes::periods(&self.ask_document(caller.tenant.into(), query, former).await?))
+    }
+
     /// Returns the names of nodes and people, for callers who may see the whole tenant.
     fn names_for(&self, caller: &Caller) -> Result<Names, WireError> {
         let tenant = self.visible_tenant(caller)?.whole().cloned().ok_or_else(WireError::refused)?;
+        Ok(self.names_of_nodes().with_tenant(tenant.tenant()))
+    }
+
+    fn names_of_nodes(&self) -> Names {
         let names = match self.mesh_state.load().as_deref() {
             Some(DocumentState::Mesh(mesh)) => Names::of_mesh(mesh),
             Some(DocumentState::Tenant(_)) | None => Names::default(),
         };
-        let names = self.node_names.load().iter().fold(names, |names, (id, name)| names.with(*id, name.clone()));
-        Ok(names.with_tenant(tenant.tenant()))
+        self.node_names.load().iter().fold(names, |names, (id, name)| names.with(*id, name.clone()))
     }
 
     /// Returns the machines that would get a key now, and for what each gets it.
@@ -268,14 +287,18 @@ fn openers_of(tenant: &Arc<TenantView>, key: KeyId, wants: impl Fn(&InstanceFact
         }
         found.examined += 1;
         let Access { outlook, clients, must_renew, must_inherit, .. } = all.access(*agent, key, &logs);
-        if outlook.refused.is_none() {
+        let is_uncertain = outlook.refused.is_some() && !outlook.unknown.is_empty();
+        found.uncertain += usize::from(is_uncertain);
+        if is_uncertain {
+            found
+                .machines
+                .push(Opener { facts: facts.clone(), purpose: "with its approval, unless that is used up".to_owned() });
+        } else if outlook.refused.is_none() {
             let is_for_volumes = outlook.without_receipt.is_some() || outlook.is_for_one_request;
             let own = if is_for_volumes { "volumes" } else { "volumes and services" };
             let heir = if must_inherit { ", as an heir" } else { "" };
             let purpose = purpose(&format!("{own}{heir}"), &clients, must_renew);
             found.machines.push(Opener { facts: facts.clone(), purpose });
-        } else if !outlook.unknown.is_empty() {
-            found.uncertain += 1;
         }
     }
     found

@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 
 use keymesh_advisor::conditions::list::TOO_FEW_CUSTODIANS;
 use keymesh_advisor::conditions::{
-    self, Condition, DiskFacts, Finding, NodeCustody, NodeFacts, PublicCondition, Severity, Subject, Surroundings,
-    missing_shares,
+    self, Condition, DiskFacts, Finding, NodeCustody, NodeFacts, PublicCondition, Severity, Subject, missing_shares,
 };
+use keymesh_advisor::situation::Surroundings;
 use keymesh_mesh::replica::LimitStatus;
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_mesh::view::View;

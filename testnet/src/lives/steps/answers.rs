@@ -15,7 +15,7 @@ pub(crate) fn why_is_true(life: &Life) -> Result<(), Fault> {
 }
 
 /// Returns true if the machine gets the key.
-fn compare(life: &Life, machine: &str, key: &str) -> Result<bool, Fault> {
+pub(super) fn compare(life: &Life, machine: &str, key: &str) -> Result<bool, Fault> {
     let why = life.keymesh("ann").run(["why", &format!("join:{machine}"), &life.model.keys[key].id])?;
     // Without custodians, the request would only wait.
     if life.model.awaits_recovery && !why.succeeded() {

@@ -1,14 +1,16 @@
 //! Causes the losses in the table of `keymesh status`, and compares the results with its rows.
 
 use super::production::DESTINATIONS;
-use super::{Step, disaster, roots};
+use super::{Step, answers, disaster, keys, roots};
+use crate::lives::commands::output;
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::{Life, text};
+use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, FOUNDERS, Model, NodeState};
 
 pub const STEPS: &[Step] = &[
     Step { name: "miss-person", weight: |model| model.weight(is_settled(model), 2), run: miss_person },
     Step { name: "miss-nodes", weight: |model| model.weight(is_settled(model), 2), run: miss_nodes },
+    Step { name: "miss-only-lessee", weight: |model| model.weight(is_settled(model), 3), run: miss_only_lessee },
     Step {
         name: "miss-holder",
         weight: |model| model.weight(is_settled(model), 1),
@@ -56,6 +58,33 @@ fn expect(life: &Life, loss: &str, truth: &str) -> Result<(), Fault> {
 fn all_members_answer(life: &Life) -> Result<bool, Fault> {
     let has_left = |name: String| life.model.nodes.get(&name).is_none_or(|state| *state == NodeState::Removed);
     Ok(life.look("status")?.list("/nodes")?.iter().all(|node| node["error"].is_null() || has_left(text(&node["name"]))))
+}
+
+/// Lets one node lease. No command removes it, and all answers agree that leased keys stop without it.
+fn miss_only_lessee(life: &mut Life) -> Result<(), Fault> {
+    let (nodes, key) = (life.dice.shuffle(life.model.running_nodes()), format!("pay/fast/{}", life.dice.name("key")));
+    let (lessee, others) = nodes.split_first().expect("the mesh has nodes");
+    keys::create(life, "ann", &key, 32)?;
+    others.iter().try_for_each(|node| life.must_agree(&format!("tenant place {node} --no-lease")).map(drop))?;
+    expect(life, "node", "no")?;
+    for line in [format!("node remove {lessee}"), format!("tenant displace {lessee}")] {
+        let answer = life.may("ann", &line)?;
+        let is_refused = !answer.succeeded() && output(&answer).contains("let another node lease");
+        Check::Refusal.require(is_refused, format!("`keymesh {line}` would stop leased keys: {}", output(&answer)))?;
+    }
+    let zones = life.look("tenant trust-report")?.value["roots"][0]["zones_whose_loss_stops_opening"].clone();
+    Check::Status.require(list(&zones).len() == 1, format!("the trust report says that only {zones} stop releases"))?;
+    life.say(format!("{lessee} loses power, and starts again"));
+    let index = [life.net.at(lessee)];
+    life.net.kill(&index);
+    life.soon(|| {
+        let answer = life.look("status")?.text("/machines_get_keys/acme")?;
+        Check::Status.require(answer == "partly", format!("no lessee runs, but `machines_get_keys` is `{answer}`"))?;
+        Check::Effect
+            .require(!answers::compare(life, FIRST_MACHINE, &key)?, format!("machines get {key} without a lessee"))
+    })?;
+    life.net.start(&index)?;
+    others.iter().try_for_each(|node| life.must_agree(&format!("tenant place {node}")).map(drop))
 }
 
 /// Suspends a founder. The others can undo that, but only if all of them sign.

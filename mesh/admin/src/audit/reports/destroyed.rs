@@ -6,6 +6,7 @@ mod versions;
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::former_nodes;
 use keymesh_mesh::state::tenant::DESTROY_DELAY;
 use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::ids::{KeyId, PrincipalId, StatementId};
@@ -14,7 +15,7 @@ use serde::Serialize;
 
 use self::versions::EndedVersion;
 use super::changes::{Endorsement, endorsements};
-use super::{Entries, Report, Section, Sources, former_nodes};
+use super::{Entries, Report, Section, Sources};
 use crate::report::keys::{ErasedBy, ErasureReport};
 use crate::report::outcome::StatementStatus;
 use crate::session::change_set::status_of;

@@ -1,9 +1,9 @@
 //! The data of which reports consist: the tenant's document and the audit logs, and which nodes did not return theirs.
 
+use keymesh_advisor::former_nodes::{self, MissingLog};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::WallTime;
 
-use super::former_nodes::{self, MissingLog};
 use super::request_log::{RequestFilter, RequestLog};
 use crate::error::AdminError;
 use crate::session::audit_log::placed_doors;

@@ -7,6 +7,7 @@ mod holdings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::former_nodes;
 use keymesh_advisor::requests::{Delivery, SAME_REQUEST};
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::ids::{BlobHash, DocumentId, TenantId};
@@ -15,7 +16,6 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 use self::holdings::Holdings;
-use super::former_nodes;
 use super::request_log::{Request, RequestFilter, RequestLog};
 use crate::backup::snapshot::{DocumentReader, Snapshot, Source};
 use crate::error::{AdminError, ErrorKind};

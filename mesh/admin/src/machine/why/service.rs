@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use keymesh_advisor::conditions::list::{NO_HARDWARE_TERM, NO_LEASE};
-use keymesh_advisor::conditions::{self, Finding, Hindrance, Surroundings};
+use keymesh_advisor::conditions::list::{NO_HARDWARE_TERM, NO_LEASE, NO_LESSEE};
+use keymesh_advisor::conditions::{self, Finding};
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::situation::{Hindrance, Operation, Surroundings};
 use keymesh_entries::excerpts::summary::SummaryQuery;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::view::releasable;
@@ -53,6 +54,7 @@ struct Needs {
     at_custodians: Vec<BlobHash>,
     /// The ciphertexts that the lessee needs.
     at_lessee: Vec<BlobHash>,
+    is_counted: bool,
 }
 
 /// Nodes that answer, but cannot take these parts in a release.
@@ -77,18 +79,20 @@ impl<'n> Service<'n> {
         Ok([self.halts.clone(), found].concat())
     }
 
-    /// Returns what keeps the nodes from releasing a version of a loaded key, or else its newest one.
+    /// Returns what keeps the nodes from releasing a version of a loaded key, or else its newest one. `is_counted` is true if
+    /// custodians have to count approvals for it.
     pub(super) fn outage(
         &self,
         env: &Env,
         part: &mut PartialTenant,
-        key: KeyId,
-        version: Option<VersionId>,
+        (key, version): (KeyId, Option<VersionId>),
+        is_counted: bool,
     ) -> Result<Option<Outage>, AdminError> {
         if let Some(halt) = self.halts.first() {
             return Ok(Some(Outage { because: "halted", ..Outage::of(part.tenant(), halt) }));
         }
         let Some(needs) = Needs::of(part.tenant(), key, version) else { return Ok(None) };
+        let needs = Needs { is_counted, ..needs };
         // An overview does not say which nodes have the keys of hardware terms.
         let has_terms = part.tenant().roots().get(&needs.root).is_some_and(|root| !root.hardware.is_empty());
         let found = if has_terms { self.conditions(part)? } else { Vec::new() };
@@ -146,7 +150,8 @@ impl<'n> Service<'n> {
                 self.named(silent)
             ));
         }
-        outage.lease = self.lease(tenant, needs, &lacking.lessees);
+        // A lease does not count approvals.
+        outage.lease = self.lease(tenant, needs, &lacking.lessees).filter(|_| !needs.is_counted);
         Some(outage)
     }
 
@@ -161,8 +166,11 @@ impl<'n> Service<'n> {
     ) -> Option<Finding> {
         let without = |nodes: &BTreeSet<NodeId>| Surroundings { up: up - nodes, ..self.around.clone() };
         let tenant = tenant.assume_loaded();
-        conditions::of_root(tenant, root, &without(&excluded.custodians))
-            .or_else(|| needs.leases.and_then(|_| conditions::of_lessees(tenant, &without(&excluded.lessees))))
+        let stop = |release, excluded: &_| conditions::of_release(tenant, root, release, &without(excluded));
+        let is_lessee = |finding: &Finding| finding.condition.code == NO_LESSEE;
+        stop(Operation::BlindRelease, &excluded.custodians)
+            .or_else(|| needs.leases.and_then(|_| stop(Operation::LeasedRelease, &excluded.lessees)).filter(is_lessee))
+            .or_else(|| needs.is_counted.then(|| stop(Operation::ApprovedRelease, &BTreeSet::new()))?)
     }
 
     /// Describes the longest lease that opens the key.
@@ -220,7 +228,7 @@ impl Needs {
         let own: Vec<BlobHash> = [wrapped.ciphertext].into_iter().chain(envelope).collect();
         if keyring.class == CustodyClass::Quorum {
             let root = keyring.root_of(&sealed_to)?;
-            return Some(Self { root, leases: None, at_custodians: own, at_lessee: Vec::new() });
+            return Some(Self { root, leases: None, at_custodians: own, at_lessee: Vec::new(), is_counted: false });
         }
         let to_lease = tenant.to_lease(&sealed_to);
         Some(Self {
@@ -228,6 +236,7 @@ impl Needs {
             leases: Some([to_lease, sealed_to]),
             at_custodians: keyring.generation(&to_lease)?.generation.ciphertexts().collect(),
             at_lessee: own,
+            is_counted: false,
         })
     }
 }
@@ -307,7 +316,7 @@ mod tests {
 
     fn outage(nodes: &[NodeReport], leases: Option<[GenerationRef; 2]>, lacking: &Excluded) -> Option<Outage> {
         let around = surroundings(nodes, BTreeMap::new(), WallTime(1));
-        let needs = Needs { root: ROOT, leases, at_custodians: Vec::new(), at_lessee: Vec::new() };
+        let needs = Needs { root: ROOT, leases, at_custodians: Vec::new(), at_lessee: Vec::new(), is_counted: false };
         Service { nodes, around, halts: Vec::new() }.evaluate(&tenant(), &needs, lacking, None)
     }
 

@@ -18,7 +18,7 @@ use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::handover::{Readiness, StepState};
-use crate::report::layout::{Committee, with_obstacles};
+use crate::report::layout::with_obstacles;
 use crate::report::outcome::StatementStatus;
 use crate::report::waiting_for::admit_again;
 use crate::root::change;
@@ -29,11 +29,13 @@ use crate::session::connect::{self, FetchedTenant, NodeSelection};
 use crate::session::env::{ChangedDocument, Door, Env};
 use crate::session::equal_proposal;
 use crate::session::names::principal_names;
+use crate::tenant::displace::stop_without;
 use crate::tenant::placement::{placement, send_placements};
 use crate::text::format::{count, list_words};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::time::moment;
+use keymesh_advisor::situation::{Committee, Member, Operation, last_placement};
 
 /// A tenant as one round sees it.
 struct Tenant<'t> {
@@ -102,9 +104,10 @@ impl Run {
     /// Returns the placements of the successors that the tenant lacks. They lease keyrings if the nodes that leave do. No one
     /// inherits the claim that hardware is the tenant's own.
     fn new_placements(&self, tenant: &Tenant<'_>) -> Vec<Placement> {
-        let (old, staying): (Vec<_>, Vec<_>) =
-            tenant.state.nodes.values().partition(|at| tenant.leaving.contains(&at.node));
-        let leases = old.iter().all(|at| at.lessee) || !staying.iter().any(|at| at.lessee);
+        // Admins may have displaced a node long before they replace it.
+        let mut old = tenant.leaving.iter().filter_map(|node| last_placement(&tenant.read.held.document, node));
+        let mut staying = tenant.state.nodes.values().filter(|at| !tenant.leaving.contains(&at.node));
+        let leases = old.all(|at| at.lessee) || !staying.any(|at| at.lessee);
         let new = self.nodes.successors.iter().filter(|card| !tenant.state.nodes.contains_key(&card.node));
         new.map(|card| placement(card, leases)).collect()
     }
@@ -152,7 +155,7 @@ impl Run {
         let successors: Vec<NodeId> = successors.filter(|node| !state.lost.contains(node)).collect();
         // Other custodians that are gone cannot take part in the new committee either.
         let layout = Committee::in_tenant(&committee.spec, state, &tenant.names);
-        let gone = layout.members.iter().filter(|member| state.lost.contains(&member.node) || !member.can_contribute());
+        let gone = layout.members.iter().filter(|member| member.is_out());
         let leaving = tenant.leaving.iter().copied().chain(gone.map(|member| member.node)).collect();
         let accepted = &state.accepted_providers;
         let handover = Handover { leaving: &leaving, successors: &successors, placed: &placed, accepted };
@@ -172,8 +175,13 @@ impl Run {
                 tenant.option()
             ));
         };
-        let silent = without_quorum(&committee.spec, &self.up).unwrap_or_default();
-        let can_open = committee.spec.members.len() - silent.len() >= committee.spec.quorum().to_open();
+        // A displaced custodian still takes part in a reshare, so only the answers count.
+        let answering = Committee::of(&committee.spec, |node| Member::new(*node, String::new(), None));
+        let answering = answering.without(|member| !self.up.contains(&member.node));
+        let is_stuck = answering.spare(Operation::ShareChange).is_none();
+        let silent =
+            Vec::from_iter(committee.spec.members.iter().copied().filter(|node| is_stuck && !self.up.contains(node)));
+        let can_open = answering.spare(Operation::BlindRelease).is_some();
         if !can_open || !silent.iter().all(|node| tenant.is_declared_lost(node)) {
             let (removed, stopped): (Vec<NodeId>, Vec<NodeId>) =
                 silent.iter().partition(|node| tenant.names.is_removed(node));
@@ -246,6 +254,9 @@ impl Run {
                 "until it has a root, its first nodes vote on its changes; first run `keymesh root create {}`",
                 tenant.option()
             ));
+        }
+        if let Some(stop) = stop_without(state, &tenant.names, &bodies) {
+            return blocked(&format!("{}; {}", stop.effect(), stop.remedy(&format!(" {}", tenant.option()))));
         }
         if !(bodies.is_empty() || tenant.keeps_known_node() || self.command.machines_ready) {
             let option = tenant.option();
@@ -413,7 +424,9 @@ impl Tenant<'_> {
         let name = shell_word(&self.state.name);
         let could_open = |root: &&Root| {
             let held = |spec: &CommitteeSpec| spec.members.iter().filter(|node| self.leaving.contains(node)).count();
-            let had_enough = |of: &RootCommittee| of.specs.iter().any(|spec| held(spec) >= spec.quorum().to_open());
+            let had_enough = |of: &RootCommittee| {
+                of.specs.iter().any(|spec| held(spec) >= Operation::BlindRelease.needs(spec.quorum()))
+            };
             root.replaced_by.is_none() && root.committees.iter().all(had_enough)
         };
         let exposed = self.state.live_roots().filter(could_open).map(|root| {
@@ -431,10 +444,4 @@ impl Tenant<'_> {
         ];
         exposed.chain(usual).collect()
     }
-}
-
-/// Returns the members of a committee that are not `up`, if the others cannot agree without them.
-fn without_quorum(committee: &CommitteeSpec, up: &BTreeSet<NodeId>) -> Option<Vec<NodeId>> {
-    let silent: Vec<NodeId> = committee.members.iter().copied().filter(|node| !up.contains(node)).collect();
-    (committee.members.len() - silent.len() < committee.quorum().to_agree()).then_some(silent)
 }

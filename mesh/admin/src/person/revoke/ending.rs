@@ -152,7 +152,8 @@ impl Ending {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_advisor::survival::{Loss, Reserves};
+    use keymesh_advisor::situation::Situation;
+    use keymesh_advisor::situation::losses::Loss;
     use keymesh_wire::body::{NewRoles, Person};
 
     use super::*;
@@ -170,8 +171,8 @@ mod tests {
     #[test]
     fn the_removal_of_the_third_operator_gets_a_warning() {
         let mesh = TestDocument::mesh().document;
-        let reserves = Reserves::of(mesh.state(), &Default::default());
-        let lost = reserves.lost_by(&plan(&mesh, "cem", "ann").decisions(), &Default::default());
+        let situation = Situation::of(mesh.state(), &Default::default());
+        let lost = situation.lost_by(&plan(&mesh, "cem", "ann").decisions());
         assert_eq!(Vec::from_iter(lost.iter().map(|row| row.loss)), [Loss::Operator]);
     }
 

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::former_nodes;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
-use crate::audit::reports::former_nodes;
 use crate::client::protocols::needs_secret;
 use crate::key::adopt;
 use crate::lift;

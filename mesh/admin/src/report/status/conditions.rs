@@ -6,10 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_advisor::conditions::list::{
     KEYS_WITHOUT_BACKUP, LOCKED_OUT, MISSING_CIPHERTEXTS, NEWER_TENANTS, NOT_SERVING, REPORTED,
 };
-use keymesh_advisor::conditions::{
-    Check, Condition, Finding, Hindrance, Releases, Severity, Stops, Subject, Surroundings, Survey, joined,
-};
-use keymesh_advisor::survival::Observations;
+use keymesh_advisor::conditions::{Check, Condition, Finding, Releases, Severity, Stops, Subject, Survey, joined};
+use keymesh_advisor::situation::{Hindrance, Observations, Surroundings};
 use keymesh_wire::api::{ConditionStatus, HaltStatus, Status};
 use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{DocumentId, NodeId, RootId, TenantId};
@@ -210,6 +208,7 @@ pub fn surroundings(nodes: &[NodeReport], names: BTreeMap<NodeId, String>, now: 
             .collect(),
         without_lease: BTreeSet::new(),
         locked_out: BTreeSet::new(),
+        removed: BTreeSet::new(),
         backed_up: nodes.iter().filter_map(|node| node.node().zip(node.backup_reach())).collect(),
         levels: statuses().map(|status| (status.node, status.level)).collect(),
         hindered: not_serving.map(|status| (status.node, Hindrance::NotServing)).collect(),

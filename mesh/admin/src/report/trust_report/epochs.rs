@@ -3,21 +3,23 @@
 //! The shares of a replaced epoch open capsules like the new ones, until enough of its custodians confirm that they
 //! erased theirs. Until then, the report also counts these custodians among those who can open the root.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use keymesh_mesh::state::tenant::{Root, RootCommittee};
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, CommitteeSpec};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
+use super::root::OpeningRule;
 use crate::report::fault_tolerance::of_committee;
-use crate::report::layout::{Committee, open_alone_words};
+use crate::report::layout::open_alone_words;
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::time::moment;
 use crate::text::view::View;
+use keymesh_advisor::situation::{Committee, parties};
 
 /// The current epoch of a committee, with older ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +28,8 @@ pub struct Epoch {
     since: Option<WallTime>,
     frozen: bool,
     older: Vec<Older>,
+    /// Earlier committees whose shares may be on the disks of lost custodians.
+    on_lost_disks: Vec<Committee>,
 }
 
 /// An epoch that was replaced but is not closed yet.
@@ -48,6 +52,9 @@ pub struct EpochAge {
     /// True if two certificates exist for the next epoch, and none is selected.
     pub frozen: bool,
     pub older: Vec<OlderShares>,
+    /// Earlier committees whose shares may be on the disks of lost custodians.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub on_lost_disks: Vec<OpeningRule>,
 }
 
 /// Shares of an earlier epoch that may still exist.
@@ -79,6 +86,7 @@ impl Epoch {
             age: self.since.map(|since| now.distance(since)),
             frozen: self.frozen,
             older: self.older.iter().map(older).collect(),
+            on_lost_disks: self.on_lost_disks.iter().map(OpeningRule::of).collect(),
         }
     }
 }
@@ -86,6 +94,7 @@ impl Epoch {
 /// Returns the epochs of every committee of a root, in order.
 pub fn epochs(document: &Document, root: &Root, tenant: &TenantState, names: &Names) -> Vec<Epoch> {
     let committees = root.committees.iter().enumerate();
+    let located = |spec: &CommitteeSpec| Committee::in_tenant(spec, tenant, names).with_former_locations(document);
     let epoch = |(place, committee): (usize, &RootCommittee)| Epoch {
         number: committee.epoch,
         // There is no agreement on the first epoch. It is in use since the last custodian attested it.
@@ -96,11 +105,12 @@ pub fn epochs(document: &Document, root: &Root, tenant: &TenantState, names: &Na
             .iter()
             .map(|past| Older {
                 number: past.epoch,
-                committee: Committee::in_tenant(&past.spec, tenant, names).with_former_locations(document),
+                committee: located(&past.spec),
                 erased: names.sorted(&past.erased),
                 closes: past.spec.quorum().to_close(),
             })
             .collect(),
+        on_lost_disks: parties::on_lost_disks(tenant, committee).into_iter().map(located).collect(),
     };
     committees.map(epoch).collect()
 }
@@ -121,21 +131,13 @@ fn attested(document: &Document, root: &Root, place: usize) -> Option<WallTime> 
     first.into_values().max()
 }
 
-/// Returns the providers that can open a root alone if older shares count. A capsule needs shares from one epoch of
-/// each committee, but the committees' epochs may differ.
+/// Returns the providers that can open a root alone if older shares count.
 pub(crate) fn open_alone_with_older(layout: &[Committee], epochs: &[Epoch]) -> Vec<String> {
-    let sharings = || {
-        layout.iter().zip(epochs).map(|(current, epoch)| {
-            std::iter::once(current).chain(epoch.older.iter().map(|older| &older.committee)).collect::<Vec<_>>()
-        })
-    };
-    let members = sharings().flatten().flat_map(|committee| &committee.members);
-    let providers: BTreeSet<&str> = members.map(|member| member.provider.as_str()).collect();
-    let alone = |provider: &&str| {
-        let opens = |committee: &&Committee| committee.exposed_to(provider).len() >= committee.threshold;
-        sharings().all(|ways| ways.iter().any(opens))
-    };
-    providers.into_iter().filter(alone).map(str::to_owned).collect()
+    let sharings = layout.iter().zip(epochs).map(|(current, epoch)| {
+        let older = epoch.older.iter().map(|older| &older.committee);
+        [current].into_iter().chain(older).chain(&epoch.on_lost_disks).collect()
+    });
+    parties::providers_with_any_sharing(&Vec::from_iter(sharings))
 }
 
 /// Describes the age of the shares. `alone` are the providers that can open the root alone if older shares count.
@@ -152,7 +154,7 @@ pub(crate) fn epoch_text(epochs: &[EpochAge], alone: &[String], view: &View) -> 
             ),
             None => format!("No shares{of} are in use yet."),
         });
-        lines.extend(frozen_words(epoch, &of));
+        lines.extend(warnings_of(epoch, &of));
         for older in &epoch.older {
             lines.push(format!(
                 "Shares of epoch {}{of} may still exist, and {} can open the root with them, until {} confirm that \
@@ -170,22 +172,30 @@ pub(crate) fn epoch_text(epochs: &[EpochAge], alone: &[String], view: &View) -> 
 
 /// Returns the warnings in [`epoch_text`].
 pub(crate) fn epoch_warnings(epochs: &[EpochAge], alone: &[String]) -> Vec<String> {
-    let frozen =
-        epochs.iter().enumerate().filter_map(|(place, epoch)| frozen_words(epoch, &of_committee(place, epochs.len())));
-    frozen.chain(older_words(epochs, alone)).collect()
+    let own =
+        epochs.iter().enumerate().flat_map(|(place, epoch)| warnings_of(epoch, &of_committee(place, epochs.len())));
+    own.chain(older_words(epochs, alone)).collect()
 }
 
-fn frozen_words(epoch: &EpochAge, of: &str) -> Option<String> {
-    epoch.frozen.then(|| {
+fn warnings_of(epoch: &EpochAge, of: &str) -> Vec<String> {
+    let on_disks = epoch.on_lost_disks.iter().map(|OpeningRule { any, of: nodes }| {
+        format!(
+            "WARNING: the disks of lost custodians may still have shares{of}, and any {any} of {} are enough. Unless you know \
+             that these disks are destroyed, replace the root: keymesh root replace --help",
+            list_words(nodes)
+        )
+    });
+    let frozen = epoch.frozen.then(|| {
         format!(
             "WARNING: two certificates exist for the epoch after {}{of}, and none is selected; check its custodians.",
             epoch.number
         )
-    })
+    });
+    frozen.into_iter().chain(on_disks).collect()
 }
 
 fn older_words(epochs: &[EpochAge], alone: &[String]) -> Option<String> {
-    (epochs.iter().any(|epoch| !epoch.older.is_empty()) && !alone.is_empty())
+    (epochs.iter().any(|epoch| !epoch.older.is_empty() || !epoch.on_lost_disks.is_empty()) && !alone.is_empty())
         .then(|| format!("WARNING: with shares of older epochs, {}.", open_alone_words(alone, "it")))
 }
 
@@ -200,12 +210,12 @@ pub mod tests {
     const NOW: WallTime = WallTime(1_000_000);
 
     fn epoch(number: u32, older: Vec<Older>) -> Epoch {
-        Epoch { number, since: Some(WallTime(940_000)), frozen: false, older }
+        Epoch { number, since: Some(WallTime(940_000)), frozen: false, older, on_lost_disks: Vec::new() }
     }
 
     /// Returns the first epoch of a committee.
     pub fn first(since: WallTime) -> Epoch {
-        Epoch { number: 0, since: Some(since), frozen: false, older: Vec::new() }
+        Epoch { number: 0, since: Some(since), frozen: false, older: Vec::new(), on_lost_disks: Vec::new() }
     }
 
     fn describe(layout: &[Committee], epochs: &[Epoch], now: WallTime) -> String {
@@ -238,5 +248,15 @@ pub mod tests {
         let none = [epoch(1, Vec::new()), epoch(0, Vec::new())];
         assert_eq!(open_alone_with_older(&current, &none), Vec::<String>::new());
         assert_eq!(epochs[0].age(NOW).older[0].erasures_that_close_it, 2);
+    }
+
+    #[test]
+    fn shares_on_the_disks_of_lost_custodians_count() {
+        let (lost, present) =
+            (named("a", &["aws/a", "aws/b", "gcp/a"], 2, 0), named("n", &["x/a", "y/a", "z/a"], 2, 0));
+        let epochs = [Epoch { on_lost_disks: vec![lost], ..first(NOW) }];
+        let alone = open_alone_with_older(&[present], &epochs);
+        let [disks, provider] = &epoch_warnings(&[epochs[0].age(NOW)], &alone)[..] else { panic!("two warnings") };
+        assert!(disks.contains("any 2 of a1, a2 and a3") && provider.contains("aws can open it alone"));
     }
 }

@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 
 use crate::report::fault_tolerance::{self, of_committee};
-use crate::report::layout::{
-    Committee, choose, custodians_of_several, members_that, open_alone_words, own_custodians_that_open_alone, phrase,
-    provider_sets_that_open, providers_that_open_alone, providers_that_stop_opening, zones_that_delay_revocation,
-    zones_that_stop_enrolment, zones_that_stop_opening,
-};
+use crate::report::layout::{choose, open_alone_words, phrase};
 use crate::report::minimal_quorums::node_sets;
 use crate::text::format::{indent, list_words};
 use crate::text::table::Table;
 use crate::text::view::View;
+use keymesh_advisor::situation::parties::{
+    custodians_of_several, members_that, own_custodians_that_open_alone, provider_sets_that_open, providers,
+    providers_that_open_alone,
+};
+use keymesh_advisor::situation::{Committee, Operation, Situation, Tolerance};
 
-/// Describes who can open a root with this layout, and which losses stop what.
-pub(crate) fn layout_text(committees: &[Committee], view: &View) -> String {
+/// Describes who can open the only root of a situation, and which losses stop what.
+pub(crate) fn layout_text(situation: &Situation, view: &View) -> String {
+    let committees = &Vec::from_iter(situation.committees().cloned());
     let mut lines = vec![opening_words(committees)];
     let several = committees.len() > 1;
     for (place, committee) in committees.iter().enumerate() {
@@ -28,8 +30,8 @@ pub(crate) fn layout_text(committees: &[Committee], view: &View) -> String {
             "{of} that at most f = {f} of them {} dishonest. A revocation is effective once {} of them hold it, an \
              instance is bound by {} votes{}.",
             if f == 1 { "is" } else { "are" },
-            committee.quorum().to_deny(),
-            committee.quorum().to_enrol(),
+            committee.needs(Operation::Revocation),
+            committee.needs(Operation::Enrolment),
             if several { " here" } else { "" },
         ));
     }
@@ -51,21 +53,14 @@ pub(crate) fn layout_text(committees: &[Committee], view: &View) -> String {
         }
     }
     lines.extend(provider_words(committees));
-    lines.push(zone_words(
-        "Keys still open",
-        "only keys that are already leased still open",
-        &zones_that_stop_opening(committees),
-    ));
-    lines.push(zone_words(
-        "New instances are still bound",
-        "no new instance can be bound to its key",
-        &zones_that_stop_enrolment(committees),
-    ));
-    lines.push(zone_words(
-        "Revocations still take effect",
-        "revocations stay pending",
-        &zones_that_delay_revocation(committees),
-    ));
+    lines.extend(release_words(situation));
+    for (operation, survived, consequence) in [
+        (Operation::Enrolment, "New instances are still bound", "no new instance can be bound to its key"),
+        (Operation::Revocation, "Revocations still take effect", "revocations stay pending"),
+    ] {
+        let safe = || format!("{survived} when any one zone is lost.");
+        lines.push(zone_words(situation, operation, consequence).unwrap_or_else(safe));
+    }
     lines.push(fault_tolerance::describe(committees));
     lines.join("\n")
 }
@@ -127,7 +122,7 @@ fn at_least(committees: &[Committee], smallest: usize) -> &'static str {
 
 /// Returns a warning about custodians whose identity two machines used.
 fn fenced_words(committees: &[Committee]) -> Option<String> {
-    let fenced = members_that(committees, |member| member.fenced && member.placed);
+    let fenced = members_that(committees, |member| member.is_cloned());
     (!fenced.is_empty()).then(|| {
         format!(
             "WARNING: two machines used the identity of {}. Such a custodian no longer contributes, so fewer others may fail.",
@@ -185,13 +180,9 @@ fn provider_words(committees: &[Committee]) -> Vec<String> {
     }
     lines.extend(providers_together(&sets).map(|together| format!("{together}.")));
     let useful: BTreeSet<&str> = sets.iter().flatten().map(String::as_str).collect();
-    let never: Vec<String> = all_providers(committees).into_iter().filter(|name| !useful.contains(&**name)).collect();
+    let never: Vec<String> = providers(committees).difference(&useful).map(|name| (*name).to_owned()).collect();
     if !never.is_empty() {
         lines.push(format!("Not needed by any set of providers that opens it: {}.", list_words(&never)));
-    }
-    let stop = providers_that_stop_opening(committees);
-    if !stop.is_empty() {
-        lines.push(format!("Each of these can stop releases, and is needed for them: {}.", list_words(&stop)));
     }
     lines
 }
@@ -202,12 +193,36 @@ pub(crate) fn providers_together(sets: &[Vec<String>]) -> Option<String> {
     (!together.is_empty()).then(|| format!("Providers who could open it only together: {}", together.join(", ")))
 }
 
-fn zone_words(survived: &str, consequence: &str, zones: &[String]) -> String {
-    match zones {
-        [] => format!("{survived} when any one zone is lost."),
+/// Names the providers and zones whose loss stops releases.
+fn release_words(situation: &Situation) -> Vec<String> {
+    let opens = situation.shortfall(Operation::BlindRelease).is_none();
+    let stop = stop_releases(situation, |one| one.stopped_by_providers);
+    let providers = (opens && !stop.is_empty())
+        .then(|| format!("Each of these can stop releases, and is needed for them: {}.", list_words(&stop)));
+    let of_root = situation.tolerance(Operation::BlindRelease).stopped_by_zones;
+    let adds_zones = |release: &Operation| situation.tolerance(*release).stopped_by_zones != of_root;
+    let others = situation.releases().filter(adds_zones).map(|release| zone_words(situation, release, release.stop()));
+    let of_root = zone_words(situation, Operation::BlindRelease, "only keys that are already leased still open");
+    let mut zones = Vec::from_iter([of_root].into_iter().chain(others).flatten());
+    zones.extend(zones.is_empty().then(|| "Keys still open when any one zone is lost.".to_owned()));
+    providers.into_iter().chain(zones).collect()
+}
+
+/// Returns the zones or providers whose loss stops any kind of release that the tenant uses.
+pub(crate) fn stop_releases(situation: &Situation, parts: fn(Tolerance) -> Vec<String>) -> Vec<String> {
+    BTreeSet::from_iter(situation.releases().flat_map(|release| parts(situation.tolerance(release))))
+        .into_iter()
+        .collect()
+}
+
+/// Says which zones stop an operation, unless it survives the loss of each.
+fn zone_words(situation: &Situation, operation: Operation, consequence: &str) -> Option<String> {
+    Some(match &situation.tolerance(operation).stopped_by_zones[..] {
+        _ if situation.shortfall(operation).is_some() => format!("Even without a further loss, {consequence}."),
+        [] => return None,
         [one] => format!("If zone {one} is lost, {consequence}."),
         several => format!("If any one of the zones {} is lost, {consequence}.", list_words(several)),
-    }
+    })
 }
 
 fn count_ways(ways: u128, of: usize) -> String {
@@ -216,11 +231,7 @@ fn count_ways(ways: u128, of: usize) -> String {
 
 /// Returns the custodians that have left the tenant or the mesh.
 pub fn displaced(committees: &[Committee]) -> Vec<String> {
-    members_that(committees, |member| !member.placed)
-}
-
-fn all_providers(committees: &[Committee]) -> BTreeSet<String> {
-    committees.iter().flat_map(|committee| &committee.members).map(|member| member.provider.clone()).collect()
+    members_that(committees, |member| member.has_left())
 }
 
 /// Returns the providers that cannot open the root alone.
@@ -233,6 +244,7 @@ pub(crate) fn never_alone(committees: &[Committee]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_advisor::situation::Hindrance;
     use keymesh_snapshots::assert_snapshot;
 
     use super::*;
@@ -240,7 +252,7 @@ mod tests {
     use crate::text::view::Detail;
 
     fn describe(committees: &[Committee]) -> String {
-        let text = layout_text(committees, &View { width: None, detail: Detail::Summary });
+        let text = layout_text(&Situation::of_layout(committees), &View { width: None, detail: Detail::Summary });
         let shown: Vec<&str> = text.lines().filter(|line| line.contains("WARNING")).collect();
         assert_eq!(layout_warnings(committees), shown, "the summary has every warning");
         text
@@ -263,6 +275,26 @@ mod tests {
     }
 
     #[test]
+    fn the_zone_of_the_only_lessee_stops_leased_keys() {
+        let mut layout = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        layout.members[1..].iter_mut().for_each(|member| member.is_lessee = false);
+        let mut situation = Situation::of_layout(&[layout]);
+        assert_eq!(release_words(&situation), ["Keys still open when any one zone is lost."]);
+        situation.keys.has_leased = true;
+        let [provider, zone] = &release_words(&situation)[..] else { panic!("two lines") };
+        assert!(provider.ends_with(": aws.") && zone == "If zone aws/a is lost, releases of leased keys stop.");
+    }
+
+    #[test]
+    fn no_provider_is_called_needed_for_a_root_that_does_not_open() {
+        let situation = Situation::of_layout(&[committee(&["aws/a", "gcp/a", "azure/a"], 2, 0)]).without(|_| true);
+        assert_eq!(
+            release_words(&situation),
+            ["Even without a further loss, only keys that are already leased still open."]
+        );
+    }
+
+    #[test]
     fn two_required_committees_are_described_and_neither_provider_opens_alone() {
         let provider = named("p", &["provider/a", "provider/b", "provider/c", "provider/d", "provider/e"], 3, 1);
         let customer = named("c", &["customer/a", "customer/b", "customer/c"], 2, 0);
@@ -272,7 +304,7 @@ mod tests {
     #[test]
     fn a_displaced_custodian_causes_a_warning() {
         let mut committee = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
-        committee.members[1].placed = false;
+        committee.members[1].hindrance = Some(Hindrance::Displaced);
         let words = describe(&[committee]);
         let said = "WARNING: n2 has left the tenant or the mesh: its shares can still be stolen";
         assert!(words.contains(said), "{words}");
@@ -288,7 +320,7 @@ mod tests {
     #[test]
     fn a_fenced_custodian_causes_a_warning() {
         let mut committee = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
-        committee.members[1].fenced = true;
+        committee.members[1].hindrance = Some(Hindrance::Cloned);
         let words = describe(&[committee]);
         assert!(words.contains("WARNING: two machines used the identity of n2"), "{words}");
     }

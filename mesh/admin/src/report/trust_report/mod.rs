@@ -195,7 +195,9 @@ impl TrustReport {
             lines.push(printable(&format!("{}{state} opens with {}.", ids.show(&root.root), root.opens_with)));
             let together = providers_together(&root.provider_sets_that_open);
             lines.extend(together.map(|together| format!("  {}", printable(&together))));
-            lines.extend(root.layout.iter().map(|committee| format!("  {}", fault_tolerance::line(committee, &[]))));
+            lines.extend(
+                root.situation.committees().map(|committee| format!("  {}", fault_tolerance::line(committee, &[]))),
+            );
             lines.extend(root.hardware.iter().map(|term| format!("  Also needs {}", term.describe())));
             lines.extend(root.recovery_sets.iter().map(|set| format!("  Recovery holders: {}", set.describe())));
         }
@@ -263,7 +265,7 @@ mod tests {
             accepted_providers: Vec::new(),
             roots: vec![RootTrust::new(
                 root,
-                vec![committee(&PLACES, 3, 1)],
+                keymesh_advisor::situation::Situation::of_layout(&[committee(&PLACES, 3, 1)]),
                 &[first(before(90))],
                 vec![Vec::new()],
                 NOW,

@@ -10,19 +10,18 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use super::epochs::{Epoch, EpochAge, epoch_text, epoch_warnings, epochs, open_alone_with_older};
-use super::layout::{displaced, layout_text, layout_warnings, never_alone};
+use super::layout::{displaced, layout_text, layout_warnings, never_alone, stop_releases};
 use crate::report::accused::{Accused, accused};
-use crate::report::fault_tolerance::{self, FaultMargins};
 use crate::report::hardware_terms::{self, HardwareTermReport};
-use crate::report::layout::{
-    Committee, choose, custodians_of_several, phrase, provider_sets_that_open, providers_that_open_alone,
-    providers_that_stop_opening, zones_that_delay_revocation, zones_that_stop_enrolment, zones_that_stop_opening,
-};
+use crate::report::layout::{choose, phrase};
 use crate::report::minimal_quorums::node_sets;
 use crate::report::recovery_sets::{RecoverySetReport, recovery_sets};
 use crate::report::replaced_roots::RootDecisions;
 use crate::text::names::Names;
 use crate::text::view::View;
+use keymesh_advisor::situation::Margins;
+use keymesh_advisor::situation::parties::{custodians_of_several, provider_sets_that_open, providers_that_open_alone};
+use keymesh_advisor::situation::{Committee, Operation, Situation, Surroundings};
 
 /// Who can open a root, and which losses stop what.
 #[derive(Debug, Serialize)]
@@ -56,9 +55,9 @@ pub struct RootTrust {
     /// Keys that are needed in addition to the custodians.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hardware: Vec<HardwareTermReport>,
-    /// The layout from which all this follows.
+    /// The situation of this root, from which all this follows.
     #[serde(skip)]
-    pub layout: Vec<Committee>,
+    pub situation: Situation,
 }
 
 /// How shares are stored. This is the same on all nodes, except for what only a node's operator knows.
@@ -90,6 +89,12 @@ pub struct OpeningRule {
     pub of: Vec<String>,
 }
 
+impl OpeningRule {
+    pub(super) fn of(committee: &Committee) -> Self {
+        Self { any: committee.threshold, of: committee.names() }
+    }
+}
+
 /// A committee with its members and quorums.
 #[derive(Debug, Clone, Serialize)]
 pub struct CommitteeReport {
@@ -102,7 +107,7 @@ pub struct CommitteeReport {
     pub denial_quorum: usize,
     pub vote_quorum: usize,
     pub change_quorum: usize,
-    pub can_be_lost: FaultMargins,
+    pub can_be_lost: Margins,
     pub shares_by_provider: BTreeMap<String, usize>,
     pub shares_by_zone: BTreeMap<String, usize>,
 }
@@ -121,27 +126,29 @@ impl RootTrust {
     pub fn of(document: &Document, root: &Root, tenant: &TenantState, names: &Names, now: WallTime) -> Self {
         let accused = root.committees.iter().map(|committee| accused(committee, tenant, names)).collect();
         let epochs = epochs(document, root, tenant, names);
-        let layout = layout_of(root, tenant, names).into_iter();
-        let layout = Vec::from_iter(layout.map(|committee| committee.with_former_locations(document)));
+        let situation = Situation::of_root(tenant, root, &Surroundings::of_document(tenant, names));
+        let situation = situation.with_former_locations(document);
+        let layout = Vec::from_iter(situation.committees().cloned());
         Self {
             decisions: RootDecisions::of(root),
             opens_with: hardware_terms::opens_with(&layout, root.hardware.iter().map(|served| &served.term)),
             hardware: hardware_terms::terms(tenant, root, names),
             recovery_sets: recovery_sets(tenant, root, names, now),
-            ..Self::new((root.id, root.live), layout, &epochs, accused, now)
+            ..Self::new((root.id, root.live), situation, &epochs, accused, now)
         }
     }
 
     /// Evaluates a layout.
     pub fn new(
         (root, live): (RootId, bool),
-        layout: Vec<Committee>,
+        situation: Situation,
         epochs: &[Epoch],
         accused: Vec<Vec<Accused>>,
         now: WallTime,
     ) -> Self {
+        let layout = Vec::from_iter(situation.committees().cloned());
         let sets = node_sets(&layout);
-        let rule = layout.iter().map(|committee| OpeningRule { any: committee.threshold, of: committee.names() });
+        let rule = layout.iter().map(OpeningRule::of);
         Self {
             root,
             live,
@@ -167,14 +174,14 @@ impl RootTrust {
             providers_that_open_alone: providers_that_open_alone(&layout),
             providers_that_never_open_alone: never_alone(&layout),
             provider_sets_that_open: provider_sets_that_open(&layout),
-            providers_whose_loss_stops_opening: providers_that_stop_opening(&layout),
-            zones_whose_loss_stops_opening: zones_that_stop_opening(&layout),
-            zones_whose_loss_stops_enrolment: zones_that_stop_enrolment(&layout),
-            zones_whose_loss_delays_revocation: zones_that_delay_revocation(&layout),
+            providers_whose_loss_stops_opening: stop_releases(&situation, |one| one.stopped_by_providers),
+            zones_whose_loss_stops_opening: stop_releases(&situation, |one| one.stopped_by_zones),
+            zones_whose_loss_stops_enrolment: situation.tolerance(Operation::Enrolment).stopped_by_zones,
+            zones_whose_loss_delays_revocation: situation.tolerance(Operation::Revocation).stopped_by_zones,
             accused,
             recovery_sets: Vec::new(),
             hardware: Vec::new(),
-            layout,
+            situation,
         }
     }
 }
@@ -206,10 +213,10 @@ pub fn committees(committees: &[Committee]) -> Vec<CommitteeReport> {
             t: quorum.threshold,
             f: quorum.faults,
             opening_sets: choose(committee.members.len(), committee.threshold).to_string(),
-            denial_quorum: quorum.to_deny(),
-            vote_quorum: quorum.to_enrol(),
-            change_quorum: quorum.to_agree(),
-            can_be_lost: FaultMargins::of(committee, fault_tolerance::lost(committee)),
+            denial_quorum: committee.needs(Operation::Revocation),
+            vote_quorum: committee.needs(Operation::Enrolment),
+            change_quorum: committee.needs(Operation::ShareChange),
+            can_be_lost: committee.margins(),
             shares_by_provider: shares(committee.shares_by(|m| &m.provider)),
             shares_by_zone: shares(committee.shares_by(|m| &m.zone)),
         }
@@ -226,13 +233,13 @@ impl RootTrust {
     /// Returns the warnings in [`RootTrust::text`].
     pub fn warnings(&self) -> Vec<String> {
         let of_epochs = epoch_warnings(&self.epochs, &self.providers_that_open_alone_with_older_shares);
-        [layout_warnings(&self.layout), of_epochs].concat()
+        [layout_warnings(&Vec::from_iter(self.situation.committees().cloned())), of_epochs].concat()
     }
 
     /// Describes who can open the root, and how its shares are protected.
     pub fn text(&self, view: &View) -> String {
         let mut parts = vec![
-            layout_text(&self.layout, view),
+            layout_text(&self.situation, view),
             epoch_text(&self.epochs, &self.providers_that_open_alone_with_older_shares, view),
         ];
         parts.extend(self.accused.iter().flatten().map(Accused::describe));

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::proposal::list::Proposal;
-use keymesh_advisor::conditions::is_lost;
+use keymesh_advisor::situation::is_lost;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::tenant::{Key, KeyVersion, Root};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keymesh_advisor::assessment::{Case, is_assessed};
 use keymesh_advisor::effects::Warning;
-use keymesh_advisor::survival::Basis;
+use keymesh_advisor::situation::Basis;
 use keymesh_mesh::state::DocumentState;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::RootId;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use keymesh_client::system::random_bytes;
+use keymesh_wire::disks::DiskRequests;
 use keymesh_wire::entries::{AwaitedEntry, ReceivedEntry};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::suite::Level;
@@ -52,7 +53,7 @@ pub enum Question {
 pub enum Answer {
     Requests(RequestWindow),
     Day(Day),
-    Waiting(Waiting),
+    Waiting(Box<Waiting>),
 }
 
 /// The machines that wait for approvals at one node.
@@ -63,6 +64,9 @@ pub struct Waiting {
     pub has_more: bool,
     /// The keys that machines got here after they waited, possibly at another node.
     pub received: Vec<ReceivedEntry>,
+    /// Empty unless the visitor may read the whole tenant.
+    #[serde(default)]
+    pub disks: DiskRequests,
 }
 
 /// The reason why a node's answer is missing.

@@ -126,7 +126,8 @@ impl Node {
             Question::Waiting => {
                 let waiting = self.awaited_releases(Some(&caller), caller.tenant.into()).await?;
                 self.record_query(from, visitor, level).await?;
-                Ok(Answer::Waiting(shortened(waiting)))
+                let disks = self.disk_requests(Some(&caller), caller.tenant.into(), Default::default()).await;
+                Ok(Answer::Waiting(Box::new(shortened(waiting, disks.unwrap_or_default()))))
             }
             Question::Requests(filter) => {
                 let readable = readable?;

@@ -54,8 +54,8 @@ pub struct Line {
     pub last: WallTime,
     /// The nodes that decided.
     pub nodes: BTreeSet<NodeId>,
-    /// True if these are custodians that allowed it, and are too few for the key.
-    pub is_incomplete: bool,
+    /// The result of the parts that these nodes sent, if they are custodians and allowed it.
+    pub delivery: Option<Delivery>,
 }
 
 /// The requests from one zone or machine.
@@ -151,14 +151,7 @@ impl Releases {
             if decided.refusal.is_some() {
                 refused.insert(decided.clone(), self.lines.len());
             }
-            self.lines.push(Line {
-                decided: decided.clone(),
-                requests: 1,
-                first,
-                last: time,
-                nodes,
-                is_incomplete: false,
-            });
+            self.lines.push(Line { decided: decided.clone(), requests: 1, first, last: time, nodes, delivery: None });
         }
         // Whatever a node claims, the next page is older than this one.
         let latest = until.map_or(u64::MAX, |until| until.0.saturating_sub(1));
@@ -172,7 +165,7 @@ fn cut_of(windows: &[(NodeId, RequestWindow)]) -> Option<WallTime> {
     windows.iter().filter_map(|(_, window)| window.complete_after).max()
 }
 
-/// Marks the lines from these windows for which too few custodians sent their parts.
+/// Notes for the lines from these windows whether enough custodians sent their parts.
 fn mark_incomplete(lines: &mut [Line], windows: &[(NodeId, RequestWindow)], asked: &AuditQuery, state: &TenantState) {
     let lacks_log = |node: &NodeId| !windows.iter().any(|(from, window)| from == node && window.broken.is_none());
     let start = cut_of(windows).max(asked.since);
@@ -182,10 +175,10 @@ fn mark_incomplete(lines: &mut [Line], windows: &[(NodeId, RequestWindow)], aske
         let is_inside = start.is_none_or(|start| start.plus(SAME_REQUEST) < line.first)
             && asked.until.is_none_or(|until| line.last.plus(SAME_REQUEST) < until);
         // Old records do not name a gateway's task.
-        if *is_shared && refusal.is_none() && is_inside && client.is_some() == task.is_some() {
+        if *is_shared && refusal.is_none() && client.is_some() == task.is_some() {
             let parts =
                 SentParts { key: *key, version: None, task: task.as_deref(), time: line.first, senders: &line.nodes };
-            line.is_incomplete = parts.delivery(state, lacks_log) == Delivery::Failed;
+            line.delivery = Some(parts.delivery(state, |node| !is_inside || lacks_log(node)));
         }
     }
 }
@@ -333,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_parts_are_marked_only_if_no_others_can_be_missing() {
+    fn too_few_parts_are_a_failure_only_if_no_others_can_be_missing() {
         let blind = decided("a", None, true);
         let windows = [
             (node(1), window(&[(&blind, &[9, 5])], None)),
@@ -343,11 +336,19 @@ mod tests {
         let marks = |windows: &[(NodeId, RequestWindow)], since| {
             let mut lines = Releases::default().with(windows, None, 100).lines;
             mark_incomplete(&mut lines, windows, &AuditQuery { since, ..AuditQuery::default() }, &two_of_three());
-            lines.iter().map(|line| line.is_incomplete).collect::<Vec<_>>()
+            lines.iter().filter_map(|line| line.delivery).collect::<Vec<_>>()
         };
-        assert_eq!(marks(&windows, None), [true, false]);
-        assert_eq!(marks(&windows[..2], None), [false, false], "the third node did not answer");
-        assert_eq!(marks(&windows, Some(WallTime(1))), [false, false], "the other part may be before the period");
+        assert_eq!(marks(&windows, None), [Delivery::Failed, Delivery::Released]);
+        assert_eq!(
+            marks(&windows[..2], None),
+            [Delivery::Uncertain, Delivery::Released],
+            "the third node did not answer"
+        );
+        assert_eq!(
+            marks(&windows, Some(WallTime(1))),
+            [Delivery::Uncertain, Delivery::Released],
+            "the other part may be before the period"
+        );
     }
 
     #[test]

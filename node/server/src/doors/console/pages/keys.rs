@@ -7,6 +7,7 @@ use keymesh_advisor::words::{self, state_word};
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::{Key, Lookup};
 use keymesh_wire::body::InstanceFacts;
+use keymesh_wire::body::KeyState;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::time::WallTime;
@@ -101,10 +102,18 @@ async fn list(visit: &Visit, problem: Option<WireError>) -> Result<Reply, WireEr
     }
     let selection = KEYS.selection(&visit.fields);
     let caller = visit.caller();
+    let now = visit.now;
     let rows = visit.node.read_keys(&caller, move |state| {
         let row = |(id, key): (&KeyId, &Arc<Key>)| {
             let (path, expires) = (key_path(state, id), state.expiry_of(id).map(words::moment).unwrap_or_default());
-            [path, state_word(key.state).to_owned(), key.versions.len().to_string(), expires, id.to_string()]
+            let has_expired = key.state == KeyState::Active && state.expired_since(id, now).is_some();
+            [
+                path,
+                if has_expired { "expired" } else { state_word(key.state) }.to_owned(),
+                key.versions.len().to_string(),
+                expires,
+                id.to_string(),
+            ]
         };
         selection.select(state.keys.iter().filter(|(_, key)| is_visible(state, key)).map(row))
     });
@@ -157,13 +166,13 @@ async fn access(visit: &Visit, key: KeyId) -> Result<Reply, WireError> {
     if openers.uncertain > 0 {
         rows.gaps.push(format!(
             "For {}, it depends on how often they used an approval. `keymesh report access` finds that out.",
-            counted(openers.uncertain, "more machine")
+            counted(openers.uncertain, "machine")
         ));
     }
     let keyring = state.keys.get(&key).map(|key| key.keyring);
     let view = visit.node.view();
     let is_halted = keyring.is_some_and(|keyring| view.halt_of(state, &keyring, visit.now).is_some());
-    let explain = visit.command("policy explain").argument("MACHINE").argument(&shown);
+    let explain = visit.command("why").argument("MACHINE").argument(&shown);
     Ok(Reply::of(&rows, |rows| {
         page(html! {
             (access_content(&path, &key, rows, is_halted))

@@ -1,5 +1,6 @@
 //! The overview: whether machines get their keys, what needs a decision or attention, and what changed.
 
+mod answer;
 mod attention;
 mod backups;
 mod chart;
@@ -7,12 +8,13 @@ mod drawing;
 mod losses;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::{BackupProgress, Finding, Surroundings};
+use keymesh_advisor::conditions::{BackupProgress, Finding, WantedErasure};
 use keymesh_advisor::natural_order::natural_key;
+use keymesh_advisor::outlook::denied_by;
+use keymesh_advisor::situation::{Hindrance, Situation, Surroundings};
 use keymesh_advisor::words::shorten_ids;
 use keymesh_entries::changes::Change;
 use keymesh_entries::instances;
@@ -27,13 +29,15 @@ use keymesh_wire::printable::count;
 use keymesh_wire::time::WallTime;
 use maud::{Html, html};
 
+use self::answer::Answer;
 use self::attention::Item;
-use self::verdict::Verdict;
 use super::nodes::connected;
+use super::pending::of_operators;
 use super::{Reply, Visit, person};
 use crate::doors::console::icons::Icon;
 use crate::doors::console::layout::{Banner, Page};
 use crate::doors::console::parts::{ago, clock, counted, message, name, sentence};
+use crate::node::conditions::surroundings;
 use crate::node::console::Visitor;
 use crate::ops::console::{AllWaiting, caller_of};
 
@@ -49,12 +53,8 @@ struct Overview<'o> {
     is_whole: bool,
     status: &'o Status,
     members: &'o BTreeMap<NodeId, String>,
-    /// The nodes that serve machines, as far as this node knows.
-    up: BTreeSet<NodeId>,
-    /// The tenant's nodes that operators have removed from the mesh.
-    removed: &'o [NodeId],
-    /// The levels of the other nodes.
     around: &'o Surroundings,
+    situation: &'o Situation,
     /// The halt of all tenants' releases.
     mesh_halt: Option<&'o Halt>,
     /// The conditions of all tenants' keys, as the node last found them.
@@ -63,6 +63,7 @@ struct Overview<'o> {
     locking_policies: &'o BTreeSet<StatementId>,
     /// The machines that refuse to format a disk.
     unformatted: &'o BTreeSet<String>,
+    erasures: &'o [WantedErasure],
     /// People who could not sign in, because their reader has no role.
     turned_away: &'o [(Visitor, WallTime)],
     now: WallTime,
@@ -71,6 +72,11 @@ struct Overview<'o> {
 impl Overview<'_> {
     fn name(&self, node: &NodeId) -> String {
         person(self.state, self.members, node)
+    }
+
+    /// Returns true if a node serves the tenant's machines, as far as this node knows.
+    fn serves(&self, node: &NodeId) -> bool {
+        self.situation.nodes().any(|one| one.node == *node && one.serves())
     }
 
     /// Returns the tenant's nodes by zone, ordered by name.
@@ -97,23 +103,22 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let is_whole = visit.tenant.whole().is_some();
     let mut turned_away = node.console.get().map(|console| console.turned_away(state.tenant)).unwrap_or_default();
     turned_away.retain(|(visitor, _)| is_whole && node.visible_tenant(&caller_of(visitor)).is_err());
-    let around = Surroundings { levels: node.peers.levels(), ..Surroundings::default() };
-    let mut up = connected(&status);
-    up.retain(|id| !around.is_too_old(state, id));
-    up.retain(|id| *id != node.me || node.not_serving_reason().is_none());
+    let mut around = Surroundings { up: connected(&status), ..surroundings(node, &view) };
+    around.names = state.nodes.keys().map(|id| (*id, person(state, &visit.members, id))).collect();
+    around.hindered.extend(node.not_serving_reason().map(|_| (node.me, Hindrance::NotServing)));
     let unformatted = node.custodian.memory.lock().sightings.unformatted(state, crate::clock::now().boot);
     let overview = Overview {
         state,
         is_whole,
         status: &status,
         members: &visit.members,
-        up,
-        removed: &Vec::from_iter(state.nodes.keys().copied().filter(|id| !view.members.contains_key(id))),
         around: &around,
+        situation: &Situation::of_tenant(state, &around),
         mesh_halt: view.halt.as_deref(),
         of_keys: &of_keys,
         locking_policies: &node.audit.lockouts.refusing_policies(&state.tenant),
         unformatted: &unformatted,
+        erasures: &waiting.erasures,
         turned_away: &turned_away,
         now: visit.now,
     };
@@ -124,7 +129,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
         (halts(&overview))
         div.board {
             div {
-                (decisions(&overview, &waiting, &proposals))
+                (decisions(&overview, &waiting, &proposals, of_operators(visit)))
                 (needs_attention(&overview, &items, has_details))
                 @if let Ok(changes) = &changes { (what_changed(&overview, changes)) }
             }
@@ -144,15 +149,15 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let commands = ["status", "root status", "halt status"].map(|words| visit.command(words));
     let refusals =
         day.filter(|(_, missing)| missing.is_empty()).and_then(|(day, _)| chart::only_refusals(&day, visit.now));
-    let banner = banner(verdict(&overview, &items).noting(refusals), is_paused, visit.now);
+    let banner = banner(answer(&overview, &items).noting(refusals), is_paused, visit.now);
     Ok(Reply::Page(Page { banner: Some(banner), ..Page::new("overview", "Overview", commands.into(), content) }))
 }
 
-fn verdict(overview: &Overview<'_>, items: &[Item]) -> Verdict {
-    Verdict::of(overview, &items.iter().filter_map(|item| item.condition).collect::<Vec<_>>())
+fn answer(overview: &Overview<'_>, items: &[Item]) -> Answer {
+    Answer::of(overview, &items.iter().filter_map(|item| item.condition).collect::<Vec<_>>())
 }
 
-fn banner(Verdict { tone, headline, second, notes }: Verdict, is_paused: bool, now: WallTime) -> Banner {
+fn banner(Answer { tone, headline, second, notes }: Answer, is_paused: bool, now: WallTime) -> Banner {
     let content = html! {
         section #releases class={ "verdict " (tone.class()) } {
             (tone.icon())
@@ -175,10 +180,18 @@ fn banner(Verdict { tone, headline, second, notes }: Verdict, is_paused: bool, n
     Banner { tone, title: headline, refresh: (!is_paused).then_some(REFRESH_SECONDS), content }
 }
 
-fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]) -> Html {
-    // The others only have to ask again.
+fn decisions(
+    overview: &Overview<'_>,
+    waiting: &AllWaiting,
+    proposals: &[Change],
+    of_operators: Option<String>,
+) -> Html {
+    // The others only have to ask again, or were denied.
     let undecided =
         waiting.machines.iter().filter(|entry| entry.required.is_none_or(|required| entry.approvals < required));
+    let undecided =
+        undecided.filter(|entry| denied_by(overview.state, entry.agent, entry.key, overview.now).is_empty());
+    let disks = BTreeSet::from_iter(waiting.disks.iter().map(|request| &request.machine.instance)).len();
     let machines = undecided.clone().map(|entry| entry.agent).collect::<BTreeSet<_>>().len();
     let more = overview.state.pending.len().saturating_sub(proposals.len());
     let item = |what: Html, below: Html| {
@@ -187,7 +200,7 @@ fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]
     html! {
         section #decisions .card {
             h2 { "Needs a decision" }
-            @if machines + more + proposals.len() > 0 {
+            @if machines + disks + more + proposals.len() > 0 || of_operators.is_some() {
                 ul #waiting .items {
                     @if let Some(since) = undecided.map(|entry| entry.since).min() {
                         (item(
@@ -198,6 +211,15 @@ fn decisions(overview: &Overview<'_>, waiting: &AllWaiting, proposals: &[Change]
                             },
                             html! { "The first one asked " (ago(since, overview.now)) },
                         ))
+                    }
+                    @if disks > 0 {
+                        (item(
+                            html! { (counted(disks, "machine")) @if disks == 1 { " waits" } @else { " wait" } " for the key of a disk" },
+                            html! { "Admins decide, unless a fleet's rule does" },
+                        ))
+                    }
+                    @if let Some(proposals) = &of_operators {
+                        (item(html! { (proposals) " for the mesh's operators" }, html! { "Operators have to agree" }))
                     }
                     @for change in proposals {
                         (item(

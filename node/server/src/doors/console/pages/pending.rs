@@ -5,10 +5,12 @@ mod short_names;
 
 use std::collections::BTreeSet;
 
+use keymesh_advisor::disk_requests::DiskRequest;
+use keymesh_advisor::outlook::denied_by;
 use keymesh_advisor::proposal::{Details, Line, Lines, Mark};
 use keymesh_advisor::words::{self, shorten_ids};
-use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::document::{LostRight, Pending};
+use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_wire::entries::{Anomaly, AwaitedEntry};
 use keymesh_wire::error::WireError;
 use keymesh_wire::time::WallTime;
@@ -84,8 +86,8 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     }
     let none = match (waiting.is_hidden, waiting.missing.is_empty()) {
         (true, _) => "Only approvers, auditors and admins see the machines that wait.",
-        (false, true) => "No machine waits.",
-        (false, false) => "No machine waits at the nodes that answered.",
+        (false, true) => "No machine waits for an approval.",
+        (false, false) => "No machine waits for an approval at the nodes that answered.",
     };
     let proposals = proposals(visit).await?;
     let is_all = hidden.is_none() && !waiting.has_more;
@@ -97,15 +99,48 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
             p.summary { (counted(proposals.len(), "proposal")) (download("/pending?list=proposals&format=csv")) }
             ul #proposals .cards { @for shown in &proposals { (proposal(state, shown, &names, visit.now)) } }
         } @else if visit.tenant.whole().is_some() {
-            p #proposals .empty { "No proposal waits." }
+            p #proposals .empty { "No proposal of admins waits." }
         } @else {
             p #proposals .empty { "Only people who may read the whole tenant see proposals." }
         }
+        @if let Some(proposals) = of_operators(visit) {
+            h2 { "Proposals of operators" }
+            p #operators { (proposals) " for the mesh's operators, who see the details with:" }
+            (command(&ShellCommand::new("inbox")))
+        }
         h2 { "Machines that wait for an approval" }
         (machines(state, (&rows, &waiting.machines), &names, none, visit.now))
+        @if !waiting.disks.is_empty() {
+            h2 { "Machines that wait for the key of a disk" }
+            ul #disks .cards { @for request in &waiting.disks { (disk(state, request)) } }
+        }
     };
     let commands = ["pending", "approval list"].map(|words| visit.command(words));
     Ok(Reply::Page(Page::new("pending", "Pending decisions", commands.into(), content)))
+}
+
+/// Counts the proposals in the mesh's document, as the start of a sentence. Only visitors who see a whole tenant learn of them.
+pub(super) fn of_operators(visit: &Visit) -> Option<String> {
+    visit.tenant.whole()?;
+    let mesh = visit.node.mesh_state.load();
+    let DocumentState::Mesh(mesh) = mesh.as_deref()? else { return None };
+    let number = mesh.pending.iter().filter(|one| one.persons.len() < one.required).count();
+    (number > 0).then(|| format!("{} {}", counted(number, "proposal"), if number == 1 { "waits" } else { "wait" }))
+}
+
+/// Shows a request in the words of `keymesh inbox`.
+fn disk(state: &TenantState, request: &DiskRequest) -> Html {
+    let described = request.describe();
+    let (title, details) = described.split_once('\n').unwrap_or((&described, ""));
+    let why = ShellCommand::new("why").option("tenant", &state.name).argument(&request.machine.instance);
+    html! {
+        li.card {
+            h3 { (name(title)) }
+            pre.details { @for line in details.lines() { (name(line.trim_start())) "\n" } }
+            p.meta { "To see the decision that grants it, an admin runs:" }
+            (command(&why))
+        }
+    }
 }
 
 async fn proposals(visit: &Visit) -> Result<Vec<Proposal<'_>>, WireError> {
@@ -212,6 +247,8 @@ pub(super) fn machines(
 ) -> Html {
     let has_enough = |entry: &&AwaitedEntry| entry.required.is_some_and(|required| entry.approvals >= required);
     let approved: BTreeSet<[String; 8]> = waiting.iter().filter(has_enough).map(|entry| row(state, entry)).collect();
+    let is_denied = |entry: &&AwaitedEntry| !denied_by(state, entry.agent, entry.key, now).is_empty();
+    let denied: BTreeSet<[String; 8]> = waiting.iter().filter(is_denied).map(|entry| row(state, entry)).collect();
     let tenant = &state.name;
     let card = |cells @ [since, id, path, zone, launcher, approvals, unusual, key]: &[String; 8]| {
         let approve = match names.usable(instances::machine(id)) {
@@ -226,7 +263,9 @@ pub(super) fn machines(
                 p.meta {
                     "In " (name(zone)) ", launched by " (name(launcher)) ". First asked " (time_in(since, now, ago)) "."
                 }
-                @if is_approved {
+                @if denied.contains(cells) {
+                    p.bad { "An approver has denied it. Until that ends, approvals have no effect." }
+                } @else if is_approved {
                     p { "It has enough approvals, and only has to ask again." }
                 } @else {
                     @if !unusual.is_empty() { p.warn { "Unusual: " (unusual) "." } }

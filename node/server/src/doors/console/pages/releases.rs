@@ -4,6 +4,7 @@ mod reasons;
 
 use std::time::Duration;
 
+use keymesh_advisor::requests::Delivery;
 use keymesh_advisor::words::{self, shorten_ids};
 use keymesh_entries::instances;
 use keymesh_entries::paths::key_path;
@@ -78,6 +79,12 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let mut gaps = visit.missing("The releases of", &releases.missing);
     let damage = |(node, what)| format!("The audit log of {} is damaged: {what}", visit.person(node));
     gaps.extend(releases.broken.iter().map(damage));
+    let period = (releases.next.or(filter.exact.since).unwrap_or_default(), filter.exact.until);
+    gaps.extend(visit.node.former_logs(&visit.caller(), period).await?.map(|nodes| {
+        format!(
+            "The records of former nodes are missing here: {nodes}. `keymesh who` also reads copies and saved logs."
+        )
+    }));
     let context = Context { state: visit.state(), node: &|node| visit.person(node), now: visit.now };
     if fields.is_download() {
         let older = |next| format!("Requests before {} did not fit. Download them with Until.", words::moment(next));
@@ -95,8 +102,12 @@ async fn filter_of(visit: &Visit) -> Result<RequestFilter, WireError> {
         Ok(fields.parsed::<TimeInput>(name)?.map(|time| time.before(visit.now)))
     };
     let (since, until) = (time("since")?, time("until")?);
-    if since.zip(until).is_some_and(|(since, until)| since >= until) {
-        return Err(WireError::new(Code::Malformed, "the period ends before it starts; swap Since and Until"));
+    if let Some((since, until)) = since.zip(until).filter(|(since, until)| since >= until) {
+        let problem = match since == until {
+            true => "the period is empty, because it ends when Until begins; choose a later Until",
+            false => "the period ends before it starts; swap Since and Until",
+        };
+        return Err(WireError::new(Code::Malformed, problem));
     }
     let until = until.into_iter().chain(fields.parsed::<u64>("before")?.map(WallTime)).min();
     let outcome = match fields.text("decision") {
@@ -222,7 +233,8 @@ fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str
 fn decision(line: &Line) -> (&'static str, Tone) {
     match line.decided.refusal {
         Some(_) => ("refused", Tone::Bad),
-        None if line.is_incomplete => ("incomplete", Tone::Warn),
+        None if line.delivery == Some(Delivery::Failed) => ("incomplete", Tone::Warn),
+        None if line.delivery == Some(Delivery::Uncertain) => ("uncertain", Tone::Warn),
         None if line.decided.is_shared => ("allowed", Tone::Good),
         None => ("released", Tone::Good),
     }
@@ -286,7 +298,11 @@ fn cells(line: &Line, context: &Context<'_>) -> [Html; 5] {
                 span.reason { (name(&why)) }
                 small { (message(&remedy)) }
             }
-            @if line.is_incomplete { span.reason { "The logs show too few parts for the key." } }
+            @match line.delivery {
+                Some(Delivery::Failed) => span.reason { "The logs show too few parts for the key." },
+                Some(Delivery::Uncertain) => span.reason { "The logs that were read show too few parts, but others may be missing." },
+                _ => {}
+            }
             small {
                 "By " (name(&context.nodes(line)))
                 @if *is_shared && refusal.is_none() { ", each with its part" }

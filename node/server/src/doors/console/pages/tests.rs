@@ -115,7 +115,7 @@ fn releases_are_counted_and_can_be_filtered() {
             first: NOW,
             last: NOW,
             nodes: BTreeSet::from([id(9)]),
-            is_incomplete: false,
+            delivery: None,
         }],
         next: Some(WallTime(7)),
         zones: counts.clone(),

@@ -1,7 +1,8 @@
 //! What needs attention in the tenant, on this node and in the mesh.
 
 use keymesh_advisor::conditions::list::{LOCKED_OUT, NO_LEASE, NOT_SERVING};
-use keymesh_advisor::conditions::{self, Condition, Finding, Severity, Surroundings, joined};
+use keymesh_advisor::conditions::{self, Condition, Finding, Severity, joined};
+use keymesh_advisor::situation::{Hindrance, Surroundings};
 use keymesh_advisor::words::{short, shorten_ids};
 use keymesh_entries::paths::{keyring_path, scope_path};
 use keymesh_wire::body::Scope;
@@ -59,7 +60,8 @@ pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
     let others: Vec<Item> = of_tenant.chain(others).chain(events).collect();
     let worst = others.iter().filter(|item| item.is_detail).map(|item| item.severity).fold(Severity::Warning, Ord::min);
     let silent = silent.into_iter().map(|item| Item { severity: worst, ..item });
-    let mut items: Vec<Item> = silent.chain(sign_ins(overview)).chain(others).collect();
+    let erasures = overview.erasures.iter().map(|erasure| warning(erasure.describe(), String::new()));
+    let mut items: Vec<Item> = erasures.chain(silent).chain(sign_ins(overview)).chain(others).collect();
     // They are among the decisions.
     items.retain(|item| item.condition.is_none_or(|condition| condition.code != "proposals"));
     items.sort_by_key(|item| item.severity);
@@ -79,14 +81,8 @@ fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
         return reported.map(|condition| (condition, condition.sentence.to_owned())).collect();
     }
     let with = |code| reported.clone().filter(|condition| condition.code == code).map(|_| state.tenant).collect();
-    let around = Surroundings {
-        now: overview.now,
-        up: overview.up.clone(),
-        names: state.nodes.keys().map(|node| (*node, overview.name(node))).collect(),
-        without_lease: with(NO_LEASE),
-        locked_out: with(LOCKED_OUT),
-        ..overview.around.clone()
-    };
+    let around =
+        Surroundings { without_lease: with(NO_LEASE), locked_out: with(LOCKED_OUT), ..overview.around.clone() };
     let of_keys = overview.of_keys.iter().filter(|finding| finding.subject.tenant() == Some(state.tenant)).cloned();
     let of_disks = conditions::of_unformatted_disks(state.tenant, overview.unformatted);
     let found = conditions::of_tenant(state, &around).into_iter().chain(of_keys).chain(of_disks);
@@ -110,10 +106,8 @@ fn locking_policies(overview: &Overview<'_>) -> String {
 }
 
 fn silent_nodes(overview: &Overview<'_>) -> Option<Item> {
-    let answers = |node: &NodeId| *node == overview.status.node || overview.around.is_too_old(overview.state, node);
-    let is_silent = |node: &&NodeId| !overview.up.contains(node) && !answers(node) && !overview.removed.contains(node);
-    let mut names: Vec<String> =
-        overview.state.nodes.keys().filter(is_silent).map(|node| overview.name(node)).collect();
+    let silent = overview.situation.nodes().filter(|node| node.hindrance == Some(Hindrance::Silent));
+    let mut names: Vec<String> = silent.map(|node| overview.name(&node.node)).collect();
     names.sort();
     let (what, them) = match names.as_slice() {
         [] => return None,
@@ -124,7 +118,7 @@ fn silent_nodes(overview: &Overview<'_>) -> Option<Item> {
 }
 
 fn removed_nodes(overview: &Overview<'_>) -> impl Iterator<Item = Item> {
-    overview.removed.iter().map(|node| {
+    overview.state.nodes.keys().filter(|node| overview.around.removed.contains(node)).map(|node| {
         warning(
             format!(
                 "operators removed node {} from the mesh, but this tenant is still placed on it",

@@ -1,13 +1,13 @@
 //! A drawing of the tenant's nodes: their zones, who holds a part of the root key, and what a failure would stop.
 
-use keymesh_advisor::conditions::{CommitteeHealth, Surroundings, committees};
+use keymesh_advisor::situation::{Committee, Operation, Part, Situation};
 use keymesh_advisor::words::short;
-use keymesh_wire::ids::NodeId;
+use keymesh_wire::ids::{NodeId, RootId};
 use keymesh_wire::printable::count;
 use maud::{Html, html};
 
 use super::Overview;
-use super::verdict::Reserve;
+use super::answer::waiting;
 use crate::doors::console::icons::Icon;
 use crate::doors::console::parts::{Tone, name, short_name};
 
@@ -15,16 +15,22 @@ use crate::doors::console::parts::{Tone, name, short_name};
 const MAX_DRAWN: (usize, usize) = (12, 6);
 
 pub(super) fn mesh(overview: &Overview<'_>) -> Html {
-    let committees = committees(overview.state, &Surroundings { up: overview.up.clone(), ..Surroundings::default() });
+    let needs = overview.situation.needs(Operation::BlindRelease).into_iter();
+    let committees = Vec::from_iter(needs.filter_map(|need| match need.part {
+        Part::Committee(root, place) => Some((root, place)),
+        _ => None,
+    }));
     let mut zones: Vec<(&str, Vec<NodeId>)> = overview.zones().into_iter().collect();
     if zones.len() > MAX_DRAWN.0 {
-        zones.sort_by_key(|(_, nodes)| nodes.iter().all(|node| overview.up.contains(node)));
+        zones.sort_by_key(|(_, nodes)| nodes.iter().all(|node| overview.serves(node)));
     }
-    let has_several_roots = committees.iter().filter(|committee| committee.number == 1).count() > 1;
+    let has_several_roots = committees.iter().filter(|(_, place)| *place == 0).count() > 1;
     html! {
         @if !committees.is_empty() {
             div #committees .root {
-                @for shown in &committees { (committee(shown, has_several_roots, committees.len() > 1)) }
+                @for (root, place) in &committees {
+                    (committee(&root.committees[*place], root.id.filter(|_| has_several_roots), (committees.len() > 1).then_some(place + 1)))
+                }
             }
         }
         ul #zones .zones .linked[!committees.is_empty()] {
@@ -34,27 +40,27 @@ pub(super) fn mesh(overview: &Overview<'_>) -> Html {
     }
 }
 
-/// Draws the parts of the root key that one committee holds.
-fn committee(committee: &CommitteeHealth, has_several_roots: bool, has_others: bool) -> Html {
-    let CommitteeHealth { root, number, custodians, able, threshold, .. } = committee;
+/// Draws the parts of the root key that one committee holds. It names the root and its number if there are others.
+fn committee(committee: &Committee, root: Option<RootId>, number: Option<usize>) -> Html {
+    let (custodians, able, threshold) = (committee.members.len(), committee.able(), committee.threshold);
     html! {
         div.committee {
             span.parts aria-hidden="true" {
-                @for part in 0..*custodians { span.part.lost[part >= *able] { (Icon::Key) } }
+                @for part in 0..custodians { span.part.lost[part >= able] { (Icon::Key) } }
             }
             p {
                 strong .bad[able < threshold] { (able) " of " (custodians) " parts of the root key are available." }
                 " Releasing a key needs " (threshold) "."
-                @if has_others { small { " Group " (number) @if has_several_roots { " of " (short(root)) } } }
+                @if let Some(number) = number { small { " Group " (number) @if let Some(root) = &root { " of " (short(root)) } } }
             }
         }
     }
 }
 
 fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Html {
-    let up = nodes.iter().filter(|node| overview.up.contains(node)).count();
+    let up = nodes.iter().filter(|node| overview.serves(node)).count();
     let mut drawn = nodes.to_vec();
-    drawn.sort_by_key(|node| overview.up.contains(node));
+    drawn.sort_by_key(|node| overview.serves(node));
     html! {
         li.zone .down[up == 0] {
             h3 { (name(called)) }
@@ -72,7 +78,7 @@ fn zone(overview: &Overview<'_>, called: &str, nodes: &[NodeId]) -> Html {
 }
 
 fn node(overview: &Overview<'_>, id: &NodeId) -> Html {
-    let is_up = overview.up.contains(id);
+    let is_up = overview.serves(id);
     let is_custodian = overview.state.kept_roots().any(|root| root.has_custodian(id));
     html! {
         li.node .down[!is_up] {
@@ -89,13 +95,17 @@ fn node(overview: &Overview<'_>, id: &NodeId) -> Html {
 
 /// Says what happens if these nodes fail, too. Returns `None` if keys are not released anyway.
 fn without(overview: &Overview<'_>, failed: &[NodeId]) -> Option<(Tone, String)> {
-    Reserve::of(overview.state, &overview.up)?.spare?;
-    let up = overview.up.iter().filter(|node| !failed.contains(node)).copied().collect();
-    let Reserve { spare, opens, waiting, .. } = Reserve::of(overview.state, &up)?;
-    Some(match (spare, waiting) {
-        (None, _) if opens => (Tone::Bad, "releases of leased keys stop".to_owned()),
-        (None, _) => (Tone::Bad, "key releases stop".to_owned()),
-        (Some(_), Some(waiting)) => (Tone::Quiet, format!("only {waiting} have to wait")),
-        (Some(_), None) => (Tone::Good, "nothing stops".to_owned()),
+    let stopped = |situation: &Situation| situation.releases().find(|release| situation.shortfall(*release).is_some());
+    if overview.situation.roots().is_empty() || stopped(overview.situation).is_some() {
+        return None;
+    }
+    let after = overview.situation.without(|node| failed.contains(&node.node));
+    Some(match (stopped(&after), waiting(&after)) {
+        (Some(release), _) => (Tone::Bad, release.stop().to_owned()),
+        (None, Some(waiting)) => (Tone::Quiet, format!("only {waiting} have to wait")),
+        (None, None) if after.shortfall(Operation::NewDisk).is_some() => {
+            (Tone::Quiet, "only new disks have to wait".to_owned())
+        }
+        (None, None) => (Tone::Good, "nothing stops".to_owned()),
     })
 }

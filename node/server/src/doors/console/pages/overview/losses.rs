@@ -1,25 +1,23 @@
 //! The losses that the mesh and the visitor's tenant survive, as far as this node knows.
 
-use keymesh_advisor::conditions::Surroundings;
-use keymesh_advisor::survival::{self, CANNOT_KNOW, Observations, Reserves, Row, Survives};
+use keymesh_advisor::situation::losses::{self, CANNOT_KNOW, Row, Survives};
+use keymesh_advisor::situation::{Observations, Situation};
 use maud::{Html, html};
 
 use super::Overview;
 use crate::doors::console::parts::{Tone, badge, capitalised, message, name, table};
 use crate::node::Node;
-use crate::node::conditions::surroundings;
 
 /// Shows the table to visitors who see the whole tenant. The others see neither its admins nor its holders.
 pub(super) fn section(overview: &Overview<'_>, node: &Node) -> Html {
     if !overview.is_whole {
         return html! {};
     }
-    let (around, mut seen) = (surroundings(node, &node.view()), Observations::default());
-    seen.backups.insert(node.me, node.backup_progress());
-    let mesh = node.mesh_state.load().as_deref().map(|mesh| Reserves::of(mesh, &around));
-    let tenant = Reserves::of_tenant(overview.state, &Surroundings { up: overview.up.clone(), ..around });
-    let rows: Vec<Row> = mesh.iter().chain([&tenant]).flat_map(|reserves| reserves.rows(&seen)).collect();
-    let cells: Vec<[Html; 3]> = survival::table(&rows).iter().map(cells).collect();
+    let seen = Observations { backups: [(node.me, node.backup_progress())].into(), ..Observations::default() };
+    let mesh = node.mesh_state.load().as_deref().map(|mesh| Situation::of(mesh, overview.around));
+    let all = mesh.into_iter().chain([overview.situation.clone()]);
+    let rows: Vec<Row> = all.flat_map(|situation| situation.observing(&seen).rows()).collect();
+    let cells: Vec<[Html; 3]> = losses::table(&rows).iter().map(cells).collect();
     html! {
         h2 { "Losses that the mesh survives" }
         (table("losses", ["Loss of one", "Survived", "Reason"], &cells, ""))

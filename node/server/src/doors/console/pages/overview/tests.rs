@@ -72,19 +72,22 @@ fn three_of_five() -> TenantState {
 fn seen<T>(state: &TenantState, up: &[u8], leases: &[LeaseStatus], show: impl FnOnce(&Overview<'_>) -> T) -> T {
     let status = Status { node: id(1), leases: leases.to_vec(), ..status(0) };
     let (members, up) = (BTreeMap::new(), up.iter().copied().map(id).collect());
+    let around = Surroundings { up, now: NOW, ..Surroundings::default() };
+    let mut situation = Situation::of_tenant(state, &around);
+    situation.keys.has_leased = !state.keyrings.is_empty();
     let (of_keys, turned_away) = (&[], &[]);
     show(&Overview {
         state,
         is_whole: true,
         status: &status,
         members: &members,
-        up,
-        around: &Surroundings::default(),
+        around: &around,
+        situation: &situation,
         mesh_halt: None,
         of_keys,
-        removed: &[],
         locking_policies: &BTreeSet::new(),
         unformatted: &BTreeSet::new(),
+        erasures: &[],
         turned_away,
         now: NOW,
     })
@@ -116,8 +119,8 @@ fn the_answer_is_green_only_if_all_nodes_answer_and_one_can_fail() {
         (&tenant(), &all, &[], Tone::Quiet),
     ];
     let answers = cases.map(|(state, up, leases, expected)| {
-        let Verdict { tone, headline, second, notes } =
-            seen(state, up, leases, |seen| verdict(seen, &attention::items(seen)));
+        let Answer { tone, headline, second, notes } =
+            seen(state, up, leases, |seen| answer(seen, &attention::items(seen)));
         assert_eq!(tone, expected, "{headline} {second}");
         [vec![headline, second], notes].concat().join(" ")
     });
@@ -144,7 +147,7 @@ fn halts_warnings_and_what_was_never_tested_are_shown() {
         assert!(shown.contains(&id(5).short()), "the lost node is named at once: {shown}");
         let shown = recovery(overview, &[]).into_string();
         assert!(shown.contains("keymesh backup verify") && shown.contains("keymesh root holders"), "{shown}");
-        let part = recovery(&Overview { is_whole: false, up: BTreeSet::new(), ..*overview }, &[]).into_string();
+        let part = recovery(&Overview { is_whole: false, ..*overview }, &[]).into_string();
         assert!(!part.contains("id=\"drill\""), "only readers of the whole tenant see recovery holders");
     });
 }
@@ -170,7 +173,8 @@ fn each_destination_of_backups_has_its_state() {
 #[test]
 fn a_removed_node_is_not_to_be_started() {
     seen(&three_of_five(), &[1, 2, 3, 4], &[], |overview| {
-        let overview = Overview { removed: &[id(5)], up: overview.up.clone(), ..*overview };
+        let around = &Surroundings { removed: [id(5)].into(), ..overview.around.clone() };
+        let overview = Overview { around, situation: &Situation::of_tenant(overview.state, around), ..*overview };
         let shown = needs_attention(&overview, &attention::items(&overview), false).into_string();
         assert!(shown.contains("Operators removed node") && !shown.contains("start it"), "{shown}");
     });
@@ -187,7 +191,7 @@ fn only_readers_of_the_whole_tenant_see_the_policy_that_locks_machines_out() {
     let (status, locking_policies) = (&Status { conditions: vec![condition], ..status(0) }, &BTreeSet::from([locking]));
     for is_whole in [true, false] {
         let shown = seen(&state, &[1, 2, 3, 4, 5], &[], |overview| {
-            let overview = Overview { is_whole, status, locking_policies, up: overview.up.clone(), ..*overview };
+            let overview = Overview { is_whole, status, locking_policies, ..*overview };
             needs_attention(&overview, &attention::items(&overview), true).into_string()
         });
         assert_eq!([locking, other].map(|id| shown.contains(&id.short())), [is_whole, false], "{shown}");
@@ -199,7 +203,7 @@ fn only_readers_of_the_whole_tenant_see_the_machines_with_unformatted_disks() {
     let unformatted = &BTreeSet::from(["rack7".to_owned()]);
     for is_whole in [true, false] {
         let shown = seen(&three_of_five(), &[1, 2, 3, 4, 5], &[], |overview| {
-            let overview = Overview { is_whole, unformatted, up: overview.up.clone(), ..*overview };
+            let overview = Overview { is_whole, unformatted, ..*overview };
             needs_attention(&overview, &attention::items(&overview), false).into_string()
         });
         assert_eq!(shown.contains("rack7"), is_whole, "{shown}");

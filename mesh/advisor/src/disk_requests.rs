@@ -1,8 +1,7 @@
-//! Combines the nodes' answers to one request for each decision.
+//! The machines that wait for a decision about a disk, from the answers of all nodes. The inbox and the console show these.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::custody::succession::{ExaminedClaim, MAX_GAP, ReportTally, examine, member};
 use keymesh_mesh::state::tenant::Claim;
 use keymesh_mesh::state::{Document, TenantState};
@@ -10,14 +9,14 @@ use keymesh_wire::body::{Body, InstanceFacts, Owner, OwnerChange, fleet_of_launc
 use keymesh_wire::disks::{DiskReport, DiskRequests, SeenApplicant, SeenClaim, Sighting, Wish};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, StatementId};
+use keymesh_wire::printable::{list_words, printable};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::WantedErasure;
-use crate::text::format::{list_words, printable};
-use crate::text::names::key_path;
-use crate::text::time::moment;
-use crate::text::words::machine;
+use crate::conditions::WantedErasure;
+use crate::paths::key_path;
+use crate::proposal::list::Proposal;
+use crate::words::{machine, moment};
 
 /// The time after which a signed claim no longer counts, whatever a node says.
 const MAX_AGE: Millis = Millis::seconds(3600);
@@ -26,17 +25,17 @@ const MAX_AGE: Millis = Millis::seconds(3600);
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
 pub struct DiskRequest {
-    pub(super) wants: Want,
+    pub wants: Want,
     /// The facts of the machine that asks; for [`Want::Resumption`], those of the key's owner.
     pub machine: InstanceFacts,
-    pub(super) agent: PrincipalId,
+    pub agent: PrincipalId,
     /// The paths of the keys.
-    pub(super) keys: BTreeMap<KeyId, String>,
+    pub keys: BTreeMap<KeyId, String>,
     since: Option<WallTime>,
     /// The machine or agent that has the keys now.
-    pub(super) owner: Option<PresentOwner>,
+    pub owner: Option<PresentOwner>,
     /// The reasons why it has to be decided alone.
-    pub(super) doubts: Vec<String>,
+    pub doubts: Vec<String>,
     /// The time from which the fleet's rule grants it, if the owner stays silent. Absent if only admins can.
     inherits_at: Option<WallTime>,
     /// True if a node knows the disk to be a copy.
@@ -49,7 +48,7 @@ pub struct DiskRequest {
 /// The decision that a machine asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Want {
+pub enum Want {
     /// It has another machine's disk, and wants to own its key.
     Key,
     /// It has a copy, and wants to open it for a while.
@@ -61,16 +60,16 @@ pub(super) enum Want {
 }
 
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct PresentOwner {
-    pub(super) facts: InstanceFacts,
-    pub(super) agent: PrincipalId,
+pub struct PresentOwner {
+    pub facts: InstanceFacts,
+    pub agent: PrincipalId,
     /// The latest contact with any node since that node started.
     last_seen: Option<WallTime>,
 }
 
 /// The requests in all nodes' answers.
 #[derive(Debug, Default)]
-pub(crate) struct Requests {
+pub struct Requests {
     all: Vec<DiskRequest>,
     unrequested: Vec<Note>,
     pub erasures: Vec<WantedErasure>,
@@ -78,7 +77,7 @@ pub(crate) struct Requests {
 
 /// A text for the endorsers of a proposal.
 #[derive(Debug)]
-pub(crate) struct Note {
+pub struct Note {
     pub proposal: StatementId,
     /// The machine that it is about.
     pub instance: String,
@@ -87,22 +86,22 @@ pub(crate) struct Note {
 
 impl Requests {
     /// Returns the requests of the new agents on an instance.
-    pub(crate) fn of_new_agents(&self, instance: &str) -> impl Iterator<Item = &DiskRequest> {
+    pub fn of_new_agents(&self, instance: &str) -> impl Iterator<Item = &DiskRequest> {
         self.all.iter().filter(move |request| request.wants == Want::NewAgent && request.concerns(instance))
     }
 
     /// Returns the doubts about the requests that these proposals grant.
-    pub(super) fn checks_of(&self, proposals: &[StatementId]) -> Vec<String> {
+    pub fn checks_of(&self, proposals: &[StatementId]) -> Vec<String> {
         let granted = self.all.iter().filter(|request| request.proposal.is_some_and(|id| proposals.contains(&id)));
         granted.flat_map(DiskRequest::checks).collect()
     }
 
-    pub(super) fn for_key(self, key: &KeyId) -> Vec<DiskRequest> {
+    pub fn for_key(self, key: &KeyId) -> Vec<DiskRequest> {
         self.all.into_iter().filter(|request| request.keys.contains_key(key)).collect()
     }
 
     /// Returns the requests that no proposal grants yet, and what the endorsers of each proposal have to know.
-    pub(crate) fn split(self) -> (Vec<DiskRequest>, Vec<Note>) {
+    pub fn split(self) -> (Vec<DiskRequest>, Vec<Note>) {
         let (open, covered): (Vec<_>, Vec<_>) = self.all.into_iter().partition(|request| request.proposal.is_none());
         let notes = covered.iter().filter_map(|request| {
             Some(Note {
@@ -136,7 +135,7 @@ impl Heard {
 }
 
 /// Returns the requests, and for each pending proposal the moves in fleets that no machine has asked for.
-pub(super) fn all(
+pub fn all(
     document: &Document,
     tenant: &TenantState,
     answers: &BTreeMap<NodeId, DiskRequests>,
@@ -167,7 +166,7 @@ pub(super) fn all(
         }
     }
     all.sort_by_cached_key(|request| (request.machine.instance.clone(), request.wants));
-    Requests { all, unrequested, erasures: WantedErasure::all(tenant, answers, now) }
+    Requests { all, unrequested, erasures: WantedErasure::all(tenant, answers.values(), now) }
 }
 
 fn was_enrolled(document: &Document, agent: PrincipalId) -> bool {
@@ -385,22 +384,22 @@ impl Known<'_> {
 
 impl DiskRequest {
     /// Returns true if one decision can cover it with others: it has a valid proof, a silent owner and no rival.
-    pub(crate) fn is_clear(&self) -> bool {
+    pub fn is_clear(&self) -> bool {
         matches!(self.wants, Want::Key | Want::NewAgent) && self.doubts.is_empty()
     }
 
     /// Returns true if this machine waits for the decision.
-    pub(crate) fn concerns(&self, instance: &str) -> bool {
+    pub fn concerns(&self, instance: &str) -> bool {
         self.wants == Want::Resumption || self.machine.instance == instance
     }
 
     /// Returns a line for each doubt.
-    pub(super) fn checks(&self) -> impl Iterator<Item = String> {
+    pub fn checks(&self) -> impl Iterator<Item = String> {
         self.doubts.iter().map(|doubt| printable(&format!("CHECK {}: {doubt}", machine(&self.machine.instance))))
     }
 
     /// Names the decision that grants it, with its command.
-    pub(crate) fn next_step(&self) -> String {
+    pub fn next_step(&self) -> String {
         match self.proposal {
             Some(proposal) => format!("the proposal that waits: keymesh approve {proposal}"),
             None if self.is_copy && self.wants == Want::Key => {

@@ -5,18 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CustodyClass, Placement};
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::printable::list_words;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::changes::endorsements;
-use crate::text::format::list_words;
-use crate::text::names::Names;
-use crate::text::natural_order::natural_key;
-use crate::text::time::moment;
+use crate::names::Names;
+use crate::natural_order::natural_key;
+use crate::words::moment;
 
 /// A former node whose log was not read, and the period in which it could release the tenant's keys.
 #[derive(Debug, Clone, Serialize)]
-pub(crate) struct MissingLog {
+pub struct MissingLog {
     node: NodeId,
     name: String,
     since: WallTime,
@@ -39,9 +38,15 @@ pub fn of(document: &Document, tenant: &TenantState) -> BTreeMap<NodeId, WallTim
 
 fn stays(document: &Document, tenant: &TenantState) -> BTreeMap<NodeId, Stay> {
     let (mut stays, mut restores) = (BTreeMap::<NodeId, Stay>::new(), BTreeSet::new());
-    let endorsed = endorsements(document, &Names::default());
-    let statements = document.graph().entries().iter().map(|entry| &entry.statement);
-    for statement in statements.filter(|statement| !document.is_invalid(&statement.id())) {
+    let frame = document.graph().frame().iter().map(|index| &document.graph().entries()[*index].statement);
+    let statements = Vec::from_iter(frame.filter(|statement| !document.is_invalid(&statement.id())));
+    let mut endorsed = BTreeMap::new();
+    for statement in &statements {
+        if let Some(Body::Endorse(target)) = statement.body() {
+            endorsed.entry((*target, statement.author())).or_insert(statement.time());
+        }
+    }
+    for statement in statements {
         let (id, time) = (statement.id(), statement.time());
         let mut place = |placed: &Placement| {
             let stay = stays.entry(placed.node).or_insert(Stay { since: time, ..Stay::default() });
@@ -55,7 +60,7 @@ fn stays(document: &Document, tenant: &TenantState) -> BTreeMap<NodeId, Stay> {
                 let since = restores.first().copied().unwrap_or_default();
                 let stay = stays.entry(*node).or_insert(Stay { since, could_lease: true, ..Stay::default() });
                 // It serves until enough admins have agreed.
-                let agreed = endorsed.get(&id).into_iter().flatten().map(|endorsement| endorsement.time);
+                let agreed = endorsed.iter().filter(|((target, _), _)| *target == id).map(|(_, time)| *time);
                 (stay.left, stay.is_displaced) = (agreed.fold(time.max(stay.left), WallTime::max), true);
             }
             Some(Body::Restore(_)) => _ = restores.insert(time),
@@ -71,7 +76,7 @@ fn stays(document: &Document, tenant: &TenantState) -> BTreeMap<NodeId, Stay> {
 }
 
 /// Returns the nodes that could release keys in this period and whose log was not read.
-pub(crate) fn without_log(
+pub fn without_log(
     document: &Document,
     tenant: &TenantState,
     names: &Names,
@@ -97,35 +102,43 @@ pub(crate) fn without_log(
 
 /// Returns the note that records of these nodes may be missing.
 pub fn note(logs: &[MissingLog]) -> Option<String> {
-    let period = |log: &MissingLog| format!("{} from {} to {}", log.name, moment(log.since), moment(log.until));
-    (!logs.is_empty()).then(|| {
+    let note = |nodes| {
         format!(
-            "records of former nodes are missing unless another node has a copy: {}; see `keymesh audit save --help`",
-            list_words(&logs.iter().map(period).collect::<Vec<_>>())
+            "records of former nodes are missing unless another node has a copy: {nodes}; see `keymesh audit save --help`"
         )
-    })
+    };
+    periods(logs).map(note)
+}
+
+/// Names these nodes with their periods, unless there are none.
+pub fn periods(logs: &[MissingLog]) -> Option<String> {
+    let period = |log: &MissingLog| format!("{} from {} to {}", log.name, moment(log.since), moment(log.until));
+    (!logs.is_empty()).then(|| list_words(&Vec::from_iter(logs.iter().map(period))))
 }
 
 #[cfg(test)]
 mod tests {
+    use keymesh_documents::{DocumentBuilder, placement, who};
+
     use super::*;
-    use crate::tenant::placement::placement;
-    use crate::testing::document::TestDocument;
-    use crate::testing::values::node_card;
+    use crate::test_tenant::folded;
 
     #[test]
     fn a_log_is_missing_from_the_placement_until_admins_agreed_to_the_displacement() {
-        let (mut tenant, card) = (TestDocument::tenant(2), node_card(9));
-        for (time, body) in [(1000, Body::PlaceNode(placement(&card, true))), (2000, Body::DisplaceNode(card.node))] {
-            let proposed = tenant.sign_at("ann", time, &body);
-            tenant.sign_at("bob", time + 500, &Body::Endorse(proposed));
+        let (mut builder, mut times) = (DocumentBuilder::tenant(&["ann", "bob"], 2), Vec::new());
+        for body in [Body::PlaceNode(placement("n9")), Body::DisplaceNode(who("n9"))] {
+            let proposed = builder.sign("ann", &body);
+            builder.wait(Millis(500));
+            let endorsed = builder.sign("bob", &Body::Endorse(proposed));
+            times.extend([proposed, endorsed].map(|id| folded(&builder).graph().get(&id).expect("signed").time().0));
         }
+        let (document, (placed, left)) = (folded(&builder), (times[0], times[3]));
         let missing = |since, until| {
-            let period = (WallTime(since), Some(WallTime(until)));
-            let logs = without_log(&tenant.document, tenant.state(), &Names::default(), period, |_| false);
+            let (tenant, period) = (document.tenant().expect("a tenant"), (WallTime(since), Some(WallTime(until))));
+            let logs = without_log(&document, tenant, &Names::default(), period, |_| false);
             logs.first().map(|log| (log.since.0, log.until.0))
         };
-        assert_eq!([missing(0, 1001), missing(2400, 9000)], [Some((1000, 2500)); 2]);
-        assert_eq!([missing(0, 1000), missing(2501, 9000)], [None; 2]);
+        assert_eq!([missing(0, placed + 1), missing(left - 100, 90_000)], [Some((placed, left)); 2]);
+        assert_eq!([missing(0, placed), missing(left + 1, 90_000)], [None; 2]);
     }
 }

@@ -1,35 +1,25 @@
 //! The losses that a mesh survives: of one operator, admin, holder, node, provider, destination or recipient.
 //!
-//! [`Reserves::rows`] answers this for one document. `keymesh status` and the console show the [`table`] of several documents, and
-//! commands warn of the rows that their decisions would [lose](Reserves::lost_by).
-
-mod backups;
-mod nodes;
-mod reserves;
-
-#[cfg(test)]
-mod tests;
-
-use std::collections::{BTreeMap, BTreeSet};
+//! [`Situation::rows`] answers this for one document. `keymesh status` and the console show the [`table`] of several documents, and
+//! commands warn of the rows that their decisions would [lose](Situation::lost_by).
 
 use keymesh_wire::body::Body;
-use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::count;
 use keymesh_wire::quorum::majority;
 use serde::{Deserialize, Serialize};
 
-pub use self::reserves::{Basis, Reserves};
-use crate::conditions::BackupProgress;
+use super::{Signers, Situation};
 
 /// The limits of every table, as a sentence.
 pub const CANNOT_KNOW: &str = "the mesh cannot know whether each key still exists and is stored separately, or whether \
                                providers and destinations fail independently";
 
 /// The kind of person or part that is lost.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Loss {
     Operator,
+    #[default]
     Admin,
     Holder,
     Node,
@@ -61,7 +51,7 @@ impl Loss {
 pub enum Survives {
     Yes,
     Unknown,
-    /// Machines still get their keys, but changes or new disks wait.
+    /// Machines still get their keys, but changes, new disks or the pruning of backups wait.
     Partly,
     No,
 }
@@ -103,29 +93,20 @@ impl Row {
     }
 }
 
-/// The facts about nodes that no document has.
-#[derive(Debug, Clone, Default)]
-pub struct Observations {
-    /// The continuous backups of the nodes that answered.
-    pub backups: BTreeMap<NodeId, Vec<BackupProgress>>,
-    /// Nodes that did not answer a query. Their peers need some seconds to notice a failure.
-    pub doubtful: BTreeSet<NodeId>,
-}
-
 /// A result with its reason.
-type Verdict = (Survives, String);
+pub(super) type Finding = (Survives, String);
 
-impl Reserves {
+impl Situation {
     /// Returns the rows that apply to this document.
-    pub fn rows(&self, seen: &Observations) -> Vec<Row> {
+    pub fn rows(&self) -> Vec<Row> {
         let row = |loss| {
             let (survives, reason) = match loss {
-                Loss::Operator | Loss::Admin => (loss == self.role).then(|| self.without_signer()),
+                Loss::Operator | Loss::Admin => (loss == self.signers.role).then(|| self.signers.without_one()),
                 Loss::Holder => self.without_holder(),
-                Loss::Node => self.without_node(seen),
-                Loss::Provider => self.without_provider(seen),
-                Loss::Destination => Some(self.without_destination(seen)),
-                Loss::Recipient => Some(self.without_recipient(seen)),
+                Loss::Node => self.without_node(),
+                Loss::Provider => self.without_provider(),
+                Loss::Destination => Some(self.without_destination()),
+                Loss::Recipient => Some(self.without_recipient()),
             }?;
             Some(Row { loss, survives, subject: Some(self.subject.clone()), reason })
         };
@@ -133,23 +114,22 @@ impl Reserves {
     }
 
     /// Returns the rows that are worse once all these decisions are in effect.
-    pub fn lost_by(mut self, decisions: &[&Body], seen: &Observations) -> Vec<Row> {
+    pub fn lost_by(mut self, decisions: &[&Body]) -> Vec<Row> {
         // The author of a revocation suspends the person at once. Its approvers need the same warning.
         for decision in decisions {
             if let Body::RemoveAdmin(who) = decision {
-                self.suspended.remove(who);
+                self.signers.suspended.remove(who);
             }
         }
         // A row that is unknown before and after the decisions would hide their effect.
-        let seen = &Observations { doubtful: BTreeSet::new(), ..seen.clone() };
-        let (before, earlier) = (self.rows(seen), self.clone());
-        decisions.iter().for_each(|decision| self.apply(decision));
+        self.seen.doubtful.clear();
+        let (before, after) = (self.rows(), self.after(decisions.iter().copied()));
         let was_better = |new: &Row| before.iter().any(|old| old.loss == new.loss && old.survives < new.survives);
         // A row that was lost already gets worse if something stops at once.
         let worse = |new: Row| {
             let stop = match new.loss {
-                Loss::Node => self.outage_since(&earlier, seen).map(|(_, reason)| reason),
-                Loss::Operator | Loss::Admin => self.lack_of_signers().filter(|_| earlier.lack_of_signers().is_none()),
+                Loss::Node => after.outage_since(&self).map(|(_, reason)| reason),
+                Loss::Operator | Loss::Admin => after.signers.lack().filter(|_| self.signers.lack().is_none()),
                 Loss::Holder | Loss::Provider | Loss::Destination | Loss::Recipient => None,
             };
             match stop {
@@ -157,36 +137,41 @@ impl Reserves {
                 None => (new.survives.is_weak() && was_better(&new)).then_some(new),
             }
         };
-        self.rows(seen).into_iter().filter_map(worse).collect()
+        after.rows().into_iter().filter_map(worse).collect()
     }
 
-    fn lack_of_signers(&self) -> Option<String> {
-        let active = self.signers.difference(&self.suspended).count();
-        let needed = usize::from(self.endorsements).min(self.signers.len());
-        (active < needed)
-            .then(|| format!("changes stop AT ONCE, because they need {needed}, and only {active} can sign"))
-    }
-
-    fn without_signer(&self) -> Verdict {
-        let (all, active) = (self.signers.len(), self.signers.difference(&self.suspended).count());
-        let (to_replace, to_change) = (majority(all), usize::from(self.endorsements).min(all));
-        let can_sign = format!("{} can sign", count(active, self.role.noun()));
-        if active > to_replace && active <= to_change {
-            return (Survives::Partly, format!("{can_sign}, and changes need {to_change} until a lost one is removed"));
-        }
-        let survives = if active > to_replace { Survives::Yes } else { Survives::No };
-        (survives, format!("{can_sign}, and replacing one needs {to_replace}"))
-    }
-
-    fn without_holder(&self) -> Option<Verdict> {
-        let verdicts = self.roots.iter().map(|root| match root.holders {
+    fn without_holder(&self) -> Option<Finding> {
+        let findings = self.roots.iter().map(|root| match root.holders {
             None => (Survives::No, "no holders can recover a root yet".to_owned()),
             Some((all, needed)) => {
                 let survives = if all > needed { Survives::Yes } else { Survives::No };
                 (survives, format!("a recovery needs {needed} of {}", count(all, "holder")))
             }
         });
-        verdicts.max()
+        findings.max()
+    }
+}
+
+impl Signers {
+    /// Returns the number that can sign, and the number that a change needs.
+    fn numbers(&self) -> (usize, usize) {
+        (self.all.difference(&self.suspended).count(), usize::from(self.endorsements).min(self.all.len()))
+    }
+
+    fn lack(&self) -> Option<String> {
+        let (active, needed) = self.numbers();
+        (active < needed)
+            .then(|| format!("changes stop AT ONCE, because they need {needed}, and only {active} can sign"))
+    }
+
+    fn without_one(&self) -> Finding {
+        let ((active, to_change), to_replace) = (self.numbers(), majority(self.all.len()));
+        let can_sign = format!("{} can sign", count(active, self.role.noun()));
+        if active > to_replace && active <= to_change {
+            return (Survives::Partly, format!("{can_sign}, and changes need {to_change} until a lost one is removed"));
+        }
+        let survives = if active > to_replace { Survives::Yes } else { Survives::No };
+        (survives, format!("{can_sign}, and replacing one needs {to_replace}"))
     }
 }
 
