@@ -62,3 +62,6 @@ pub mod topology;
 pub mod tpm;
 pub mod volume_machine;
 pub mod wait;
+
+// This crate is needed only for the features that it turns on.
+use keymesh_test_features as _;

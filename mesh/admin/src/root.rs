@@ -33,7 +33,7 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::roots::RootStatus;
 use crate::report::trust_report::layout::layout_text;
 use crate::report::trust_report::root::CommitteeReport;
-use crate::report::{fault_tolerance, trust_report, waiting_for};
+use crate::report::{fault_tolerance, trust_report};
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
@@ -46,7 +46,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
 use crate::warning::WarningKind;
-use keymesh_advisor::situation::{Committee, Operation, Situation, parties};
+use keymesh_advisor::situation::{Committee, Goal, Operation, Situation, parties};
 
 /// Proposes a root. Without committees in `texts`, chooses the custodians of the tenant's first root.
 pub fn create(
@@ -223,8 +223,10 @@ fn warnings(committees: &[Committee]) -> Vec<String> {
         several => Some(format!("the loss of any one of {} {what}", list_words(several))),
     };
     let place = |place: usize| (committees.len() > 1).then_some(place);
-    let irreplaceable =
-        committees.iter().enumerate().filter_map(|(at, committee)| fault_tolerance::advice(committee, place(at)));
+    let irreplaceable = committees
+        .iter()
+        .enumerate()
+        .filter_map(|(at, committee)| fault_tolerance::advice(committee, &root_options::text(None, place(at))));
     let shared = parties::custodians_of_several(committees);
     let shared = (!shared.is_empty()).then(|| {
         format!("more than one committee has shares at {}, and each of them counts these", list_words(&shared))
@@ -291,17 +293,17 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
 
 /// Says what to do about custodians that operators have removed from the mesh.
 pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
+    let situation = Situation::of_document(tenant, names, |_| false);
     for root in tenant.kept_roots() {
-        for (place, committee) in trust_report::layout_of(root, tenant, names).iter().enumerate() {
-            let members = committee.members.iter().map(|member| &member.node);
-            let removed = names.sorted(members.filter(|node| names.is_removed(node) && !tenant.lost.contains(node)));
-            if removed.is_empty() {
-                continue;
+        for (place, committee) in root.committees.iter().enumerate() {
+            let mut leaving = BTreeSet::from_iter(committee.spec.members.iter().copied());
+            leaving.retain(|node| names.is_removed(node) && !tenant.lost.contains(node));
+            let next = situation.next(Goal::Replace { root: root.id, place, leaving: &leaving });
+            if let Some(next) = next.filter(|_| !leaving.is_empty()) {
+                let (removed, root, next) = (list_words(&names.sorted(&leaving)), short(&root.id), next.words(""));
+                let warning = format!("{removed} left the mesh, and can no longer help to open {root}; {next}");
+                env.warn(WarningKind::LostRedundancy, warning);
             }
-            let remedy = waiting_for::after_removal(committee, &removed, &root_options::of(tenant, root, place));
-            let (removed, root) = (list_words(&removed), short(&root.id));
-            let warning = format!("{removed} left the mesh, and can no longer help to open {root}. {remedy}");
-            env.warn(WarningKind::LostRedundancy, warning);
         }
     }
 }

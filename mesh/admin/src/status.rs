@@ -418,6 +418,7 @@ impl CheckedTenant {
         let around = reports::in_tenant(around, nodes, state.id());
         let mut summary =
             part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets().with_situation())?;
+        let mut findings = summary.findings(state.id()).ok_or_else(excerpts::insufficient)?;
         let situation = summary.situation.take().ok_or_else(excerpts::insufficient)?;
         let outdated = match part.whole_document() {
             Some(document) => waiting::count_outdated(document, Proposal::all(document)),
@@ -425,7 +426,6 @@ impl CheckedTenant {
             None if summary.proposals > 0 => part.undecided().map(|_| 0)?,
             None => 0,
         };
-        let mut findings = summary.findings(state.id()).ok_or_else(excerpts::insufficient)?;
         if reports::has_locked_out_machines(nodes, &state.id()) {
             let details = latest_policy_change(env, &mut part).unwrap_or_default();
             findings.extend(Finding::about(state.assume_loaded(), LOCKED_OUT, details));

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use keymesh_advisor::conditions::rules::older_level;
 use keymesh_advisor::policy::sharing::Sharing;
+use keymesh_advisor::situation::{Goal, Operation, Situation};
 use keymesh_mesh::agreement::Committee;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::authority::Rule;
@@ -239,23 +240,22 @@ fn way_forward(env: &Env, document: &Document, names: &Names) -> String {
                 upgrade them. `keymesh status` shows other problems, and whether the level has risen"
             .to_owned();
     };
-    let running = names.sorted(voters.members.iter().filter(|node| is_running(node)));
+    if let Some(tenant) = document.tenant().filter(|_| voters.threshold > 0)
+        && let situation = Situation::of_document(tenant, names, |member| !is_running(&member.node))
+        && let Some(next) = situation.next(Goal::Repair(Operation::RightsChange))
+    {
+        let next = next.words(&format!(" --tenant {}", shell_word(&tenant.name)));
+        return format!("Too few voters answer, and the level rises by itself once enough do. So {next}");
+    }
     let silent = names.sorted(voters.members.iter().filter(|node| !is_running(node) && !lost.contains(node)));
     let start = format!("Too few voters answer. Start {}; the level then rises by itself", list_words(&silent));
-    let silent = silent.join(" ");
-    let remedy = match document.tenant().map(|tenant| format!("keymesh --tenant {}", shell_word(&tenant.name))) {
-        Some(keymesh) if voters.threshold > 0 && running.len() >= voters.threshold.into() => format!(
-            "more than half of the admins run: {keymesh} root reshare --lost {silent} --to '{} of {}'",
-            voters.threshold,
-            running.join(" ")
-        ),
-        Some(_) if voters.threshold > 0 => "see `keymesh root recover --help`".to_owned(),
-        None if document.blocks().has(Rule::MESH_DECLARES_LOST) => {
-            format!("more than half of the operators run: keymesh mesh lost {silent}")
-        }
-        _ => return start,
-    };
-    format!("{start}. After a permanent loss, {remedy}")
+    if document.tenant().is_some() || !document.blocks().has(Rule::MESH_DECLARES_LOST) {
+        return start;
+    }
+    format!(
+        "{start}. After a permanent loss, more than half of the operators run: keymesh mesh lost {}",
+        silent.join(" ")
+    )
 }
 
 /// Returns the consequences of the upgrade that a restore includes.

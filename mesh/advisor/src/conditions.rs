@@ -61,7 +61,7 @@ pub use releases::{Releases, Stops, answer};
 pub use survey::Survey;
 pub use wanted_erasures::WantedErasure;
 
-use crate::situation::{Operation, Part, Situation, Surroundings, is_lost};
+use crate::situation::{Goal, Operation, Part, Situation, Step, Surroundings, is_lost};
 
 /// The place of a tenant's name in a remedy.
 const TENANT: &str = "TENANT";
@@ -100,6 +100,8 @@ pub struct Condition {
     pub sentence: &'static str,
     /// What to do. `TENANT` stands for the tenant's name.
     pub remedy: &'static str,
+    /// The operation whose custodians need attention. Those who know the situation advise its next step instead of the remedy.
+    pub repairs: Option<Operation>,
     /// How long a node has to see it before the node reports it, so that the restart of another node is not reported.
     pub after: Millis,
     /// True if it limits what a node does for machines: `/healthz` says so, and the metric `keymesh_healthy` is 0.
@@ -159,12 +161,29 @@ pub struct Finding {
     pub subject: Subject,
     /// Who or what is affected; may be empty.
     pub details: String,
+    next: Option<Step>,
 }
 
 impl Finding {
+    pub fn new(condition: &'static Condition, subject: Subject, details: String) -> Self {
+        Self { condition, subject, details, next: None }
+    }
+
+    /// Adds the next step in the tenant's situation, if the condition is about custodians.
+    #[must_use]
+    pub fn advised(self, situation: &Situation) -> Self {
+        Self { next: self.condition.repairs.and_then(|operation| situation.next(Goal::Repair(operation))), ..self }
+    }
+
+    /// Returns what to do about it in the tenant with this name.
+    pub fn remedy(&self, tenant: &str) -> String {
+        let step = |next: &Step| next.words(&format!(" --tenant {}", shell_word(tenant)));
+        self.next.as_ref().map_or_else(|| self.condition.remedy_for(tenant), step)
+    }
+
     /// Returns the finding of the row with this code in a tenant.
     pub fn about(tenant: &TenantState, code: &str, details: String) -> Option<Self> {
-        Some(Self { condition: Condition::with_code(code)?, subject: Subject::Tenant(tenant.tenant), details })
+        Some(Self::new(Condition::with_code(code)?, Subject::Tenant(tenant.tenant), details))
     }
 
     /// Describes the problem for those who may see the details.
@@ -269,7 +288,8 @@ pub fn of_mesh(mesh: &MeshState, around: &Surroundings) -> Vec<Finding> {
 /// Returns the conditions that follow from a tenant's document, except those that need all keys.
 pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
     let situation = Situation::of_tenant(tenant, around);
-    find(&Subject::Tenant(tenant.tenant), |check| in_tenant(check, tenant, around, &situation))
+    let found = find(&Subject::Tenant(tenant.tenant), |check| in_tenant(check, tenant, around, &situation));
+    found.into_iter().map(|finding| finding.advised(&situation)).collect()
 }
 
 fn in_tenant(check: &Check, tenant: &TenantState, around: &Surroundings, situation: &Situation) -> Option<String> {
@@ -294,7 +314,7 @@ pub fn of_releases(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> 
     let situation = Situation::of_tenant(tenant, around);
     let found = CONDITIONS.iter().filter(|condition| decides_releases(condition)).filter_map(|condition| {
         let details = in_tenant(&condition.check, tenant, around, &situation)?;
-        Some(Finding { condition, subject: Subject::Tenant(tenant.tenant), details })
+        Some(Finding::new(condition, Subject::Tenant(tenant.tenant), details).advised(&situation))
     });
     found.collect()
 }
@@ -324,18 +344,14 @@ pub fn of_release(tenant: &TenantState, root: &Root, release: Operation, around:
             Part::Lessees => list::NO_LESSEE,
             Part::Token(..) | Part::Voters | Part::Writers => return None,
         };
-        Finding::about(tenant, code, custody::describe(&situation, &need))
+        Some(Finding::about(tenant, code, custody::describe(&situation, &need))?.advised(&situation))
     })
 }
 
 /// Returns the condition of a tenant in which these machines refuse to format a disk.
 pub fn of_unformatted_disks(tenant: TenantId, machines: &BTreeSet<String>) -> Option<Finding> {
     let details = tenant::some_of(machines.iter().cloned().collect())?;
-    Some(Finding {
-        condition: Condition::with_code(list::UNFORMATTED_DISKS)?,
-        subject: Subject::Tenant(tenant),
-        details,
-    })
+    Some(Finding::new(Condition::with_code(list::UNFORMATTED_DISKS)?, Subject::Tenant(tenant), details))
 }
 
 /// Returns the conditions of tenants that have nearly used up a limit on a node.
@@ -350,15 +366,15 @@ pub fn of_limits(status: &LimitStatus) -> Vec<Finding> {
 pub fn of_survey(survey: &Survey) -> Vec<Finding> {
     let found = CONDITIONS.iter().flat_map(|condition| {
         let details = if let Check::Survey(check) = condition.check { check(survey) } else { Vec::new() };
-        details.into_iter().map(move |details| Finding { condition, subject: Subject::Mesh, details })
+        details.into_iter().map(move |details| Finding::new(condition, Subject::Mesh, details))
     });
     found.collect()
 }
 
 fn find(subject: &Subject, details: impl Fn(&Check) -> Option<String>) -> Vec<Finding> {
-    let found = CONDITIONS.iter().filter_map(|condition| {
-        Some(Finding { condition, subject: subject.clone(), details: details(&condition.check)? })
-    });
+    let found = CONDITIONS
+        .iter()
+        .filter_map(|condition| Some(Finding::new(condition, subject.clone(), details(&condition.check)?)));
     found.collect()
 }
 

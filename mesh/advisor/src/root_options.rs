@@ -16,8 +16,3 @@ pub fn text(root: Option<RootId>, place: Option<usize>) -> String {
     let root = root.map(|root| format!(" --root root_{}", root.short()));
     root.into_iter().chain(place.map(|place| format!(" --of-committee {}", place + 1))).collect()
 }
-
-/// Adds options to each reshare in advice about one committee.
-pub fn add(advice: &str, options: &str) -> String {
-    advice.replace("keymesh root reshare", &format!("keymesh root reshare{options}"))
-}

@@ -9,6 +9,7 @@
 //! | Which failures does it survive? | [`Situation::tolerance`] | `operations` |
 //! | What is the situation after a decision or a loss? | [`Situation::after`], [`Situation::without`] | `events` |
 //! | What would a decision stop, and what has to come first? | [`Stop::by`] | `stop` |
+//! | What should admins do next? | [`Situation::next`] | `next` |
 //! | Which losses of people, nodes and backups does it survive? | [`Situation::rows`] | [`losses`] |
 //! | Who could open a root? | | [`parties`] |
 //! | Why does a node do nothing? | [`Hindrance`] | `surroundings` |
@@ -18,6 +19,7 @@ mod committee;
 mod events;
 mod facts;
 pub mod losses;
+mod next;
 mod operations;
 mod outages;
 pub mod parties;
@@ -29,13 +31,14 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::body::BackupRequirement;
-use keymesh_wire::ids::{BlobHash, NodeId, PrincipalId, RootId};
+use keymesh_wire::ids::{BlobHash, NodeId, PrincipalId, RootId, StatementId};
 use serde::{Deserialize, Serialize};
 
 pub use self::committee::{Committee, Margins, Member, UNKNOWN_PLACE, last_placement};
 pub use self::events::Basis;
 pub use self::facts::{is_given_up, is_lost, reads_approvals};
 use self::losses::Loss;
+pub use self::next::{Action, Goal, Step};
 pub use self::operations::{Need, Operation, Part, Tolerance, Verdict};
 pub use self::stop::Stop;
 pub use self::surroundings::{Hindrance, Observations, Surroundings};
@@ -94,6 +97,10 @@ pub struct RootFacts {
     pub is_retired: bool,
     /// The number of its newest holders and their threshold, if it can be recovered.
     holders: Option<(usize, usize)>,
+    /// The statement that named them.
+    holder_set: Option<StatementId>,
+    /// True if the tenant has other live roots, so that commands have to select this one.
+    has_others: bool,
 }
 
 /// The keys that depend on a root.

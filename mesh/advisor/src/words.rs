@@ -141,3 +141,15 @@ pub const PRICE_OF_NO_BACKUP: &str = "a disaster can then lose new keys, and all
 pub fn machine(instance: &str) -> &str {
     instance.rsplit(':').next().unwrap_or(instance)
 }
+
+/// Returns the default number of dishonest custodians to tolerate. Below four custodians, this is 0: with 1, a change of the root
+/// would need every vote, so a lost custodian could never be replaced.
+pub fn default_faults(custodians: usize) -> u8 {
+    u8::from(custodians >= 4)
+}
+
+/// Writes a committee as users do: `3 of n1 n2 n3 n4 n5, faults 2`.
+pub fn committee_text(threshold: usize, members: &[String], faults: usize) -> String {
+    let text = format!("{threshold} of {}", members.join(" "));
+    if faults == usize::from(default_faults(members.len())) { text } else { format!("{text}, faults {faults}") }
+}

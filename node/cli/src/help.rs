@@ -13,7 +13,7 @@ pub(crate) const GROUPS: &[Group] = &[
     ("Machines and clients", &["machine", "fleet", "client", "agent", "launcher", "ticket", "evidence", "issuer"]),
     ("Keys and policies", &["key", "keyring", "namespace", "rename", "policy", "approval"]),
     ("A tenant as a file", &["apply", "export"]),
-    ("People", &["person", "admin", "role", "pending", "endorse"]),
+    ("People", &["person", "admin", "role", "pending"]),
     ("Emergencies and records", &["halt", "lift", "restore", "revocation", "audit", "report", "holder"]),
     ("Nodes and tenants", &["mesh", "node", "run", "tenant", "root", "digest"]),
 ];

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::planner::LayoutChange;
 use keymesh_advisor::root_options;
+use keymesh_advisor::words::default_faults;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::lone_provider;
 use keymesh_wire::body::{Body, CommitteeSpec, NodeCard, Placement, RootSpec};
@@ -12,7 +13,6 @@ use keymesh_wire::quorum::majority;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
-use crate::report::fault_tolerance::default_faults;
 use crate::session::change_set::ChangeSet;
 use crate::session::committee;
 use crate::session::env::Env;

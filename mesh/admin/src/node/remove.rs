@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use keymesh_advisor::root_options;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{NodeId, StatementId};
@@ -16,7 +15,7 @@ use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::plan::{Draft, Plan};
 use crate::report::removed_nodes::{keep_running, lacking_ciphertexts};
-use crate::report::{fault_tolerance, trust_report, waiting_for};
+use crate::report::{fault_tolerance, trust_report};
 use crate::session::change_set::{BaseState as _, ChangeSet, SubmitReport};
 use crate::session::connect::{self, FetchedDocument};
 use crate::session::env::Env;
@@ -26,7 +25,7 @@ use crate::session::tenant_lookup::{OwnTenant, own_tenants};
 use crate::session::{lost_redundancy, presence};
 use crate::text::format::{list_words, printable};
 use crate::warning::WarningKind;
-use keymesh_advisor::situation::{Operation, Situation, Stop, Surroundings};
+use keymesh_advisor::situation::{Goal, Operation, Situation, Stop, Surroundings};
 
 /// Time that the command waits until removed nodes have lost their votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,7 +82,7 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
     let note = shares.is_empty().then(|| {
         format!(
             "If {node} holds a share of a tenant's root, that tenant's admins should give it to another node: `keymesh \
-             tenant show` lists shares, `keymesh root reshare` moves them"
+             root status` shows them how"
         )
     });
     Ok(Draft::of(env, changes).warn(impact).then(move |env, changes| {
@@ -172,7 +171,7 @@ fn ensure_others_can_decide(
         let before = Situation::of_tenant(tenant, &Surroundings { removed, ..around.clone() });
         let operations = before.releases().chain([Operation::OldRelease, Operation::ShareChange]);
         let option = format!(" --tenant {}", shell_word(name));
-        if let Some(stop) = Stop::by(tenant, &before, &removals, operations) {
+        if let Some(stop) = Stop::by(&before, &removals, operations) {
             return Err(AdminError::usage(format!("too few {} of tenant {name} would be left", stop.nodes()))
                 .hint(stop.remedy(&option))
                 .hint(format!("if a node was stolen, first run: keymesh tenant displace NODE --force{option}")));
@@ -239,26 +238,19 @@ fn shares_at(env: &Env, tenants: &[OwnTenant], card: &NodeCard, all: &[NodeCard]
         outdated_files::before_removal(env, &read.held.document, card);
         let tenant = read.held.tenant();
         let names = principal_names(env, tenant).with_removed_nodes(all.iter().map(|gone| gone.node));
+        let situation = Situation::of_document(tenant, &names, |_| false);
         for root in tenant.kept_roots() {
             for (place, committee) in trust_report::layout_of(root, tenant, &names).into_iter().enumerate() {
                 if committee.members.iter().all(|member| member.node != card.node) {
                     continue;
                 }
-                let of = root_options::of(tenant, root, place);
-                let remedy = match root.replaced_by.is_some() {
-                    true => format!(
-                        "See what still needs this replaced root: keymesh root replace --status --tenant {name}"
-                    ),
-                    false => {
-                        let members = committee.members.iter().map(|member| &member.node);
-                        let removed = names.sorted(members.filter(|node| names.is_removed(node)));
-                        waiting_for::after_removal(&committee, &removed, &format!("{of} --tenant {name}"))
-                    }
-                };
+                let next = situation.next(Goal::complete(root.id, place));
+                let option = format!(" --tenant {}", shell_word(name));
+                let remedy = next.map(|next| format!(". Now {}", next.words(&option))).unwrap_or_default();
                 let (node, tolerance) = (&card.name, fault_tolerance::line(&committee, &[]));
                 let gone = if all.len() == 1 { "it" } else { "the removed nodes" };
                 shares.push(format!(
-                    "{node} holds a share of root {} of tenant {name}. Without {gone}, {tolerance}. {remedy}",
+                    "{node} holds a share of root {} of tenant {name}. Without {gone}, {tolerance}{remedy}",
                     root.id
                 ));
             }

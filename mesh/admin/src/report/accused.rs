@@ -54,8 +54,7 @@ impl Accused {
         let what = format!("{custodian} is ACCUSED by {by} at {}: {fault} (epoch {epoch})", moment(self.time));
         match (self.custodian_still, self.placed) {
             (true, _) => format!(
-                "{what}. Releases continue without it while {threshold} other custodians answer; replace it with \
-                 `keymesh root reshare`, and find out who runs it"
+                "{what}. Releases continue without it while {threshold} other custodians answer; find out who runs it"
             ),
             (false, true) => format!("{what}. It is no longer a custodian, but still one of the tenant's nodes"),
             (false, false) => format!("{what}. It is no longer a custodian"),

@@ -1,9 +1,8 @@
 //! The progress of a root's next epoch, computed from the tenant's own document by the rules that custodians use.
 
-use keymesh_advisor::root_options;
 use keymesh_mesh::resharing::requests::{EpochRequests, MIN_AGE, PostponedBecause, active_members};
 use keymesh_mesh::state::epochs::EpochLog;
-use keymesh_mesh::state::tenant::{Root, RootCommittee};
+use keymesh_mesh::state::tenant::RootCommittee;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::EpochRef;
 use keymesh_wire::ids::{NodeId, RootId, StatementId};
@@ -15,7 +14,7 @@ use super::waiting_for::{MissingCustodians, ResharingStep, WaitingFor};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::time::moment;
-use keymesh_advisor::situation::Committee;
+use keymesh_advisor::situation::{Committee, Goal, Situation};
 
 /// The progress of an epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -188,9 +187,8 @@ fn epoch_progress(
         proposals: proposals.collect(),
         waits_for: voters_of_block
             .or(stuck.map(|stuck| {
-                with_options(stuck.report(&layout(voters)), tenant, |root, place| {
-                    (root.id, place) == (sharing.root, sharing.committee.into())
-                })
+                let goal = recovery.is_none().then(|| Goal::complete(sharing.root, sharing.committee.into()));
+                stuck.report(&Situation::of_document(tenant, names, |_| false), goal)
             }))
             .or(holders),
         deals: recovery_holders.map_or(dealers.len(), |_| log.deals.len()),
@@ -205,19 +203,6 @@ fn epoch_progress(
     }
 }
 
-/// Lets advised reshares select the first committee that `is_meant` accepts, by its root and index.
-fn with_options(
-    mut missing: MissingCustodians,
-    tenant: &TenantState,
-    is_meant: impl Fn(&Root, usize) -> bool,
-) -> MissingCustodians {
-    let mut all = tenant.live_roots().flat_map(|root| (0..root.committees.len()).map(move |place| (root, place)));
-    if let Some((root, place)) = all.find(|(root, place)| is_meant(root, *place)) {
-        missing.words = root_options::add(&missing.words, &root_options::of(tenant, root, place));
-    }
-    missing
-}
-
 /// Returns the custodians without whose votes the next block cannot be made.
 fn missing_voters(document: &Document, tenant: &TenantState, names: &Names) -> Option<MissingCustodians> {
     let (blocks, committees) = (document.blocks(), document.voters());
@@ -228,13 +213,12 @@ fn missing_voters(document: &Document, tenant: &TenantState, names: &Names) -> O
         let voted = names.list(remaining.clone().filter(|member| votes.latest_ballot(**member).is_some()));
         let waits =
             WaitingFor::at(ResharingStep::Votes, &names.list(remaining), |name| voted.contains(name), votes.quorum())?;
-        let layout = Committee::in_tenant(voters, tenant, names);
+        let mut all = tenant.live_roots().flat_map(|root| (0..root.committees.len()).map(move |place| (root, place)));
+        let present = all.find(|(root, place)| root.committees[*place].spec.members == voters.members);
+        let goal = present.map(|(root, place)| Goal::complete(root.id, place));
         // Before the first vote, nothing shows which of them are away.
-        (!waits.have.is_empty() && !waits.missing.is_empty()).then(|| {
-            with_options(waits.report(&layout), tenant, |root, place| {
-                root.committees[place].spec.members == voters.members
-            })
-        })
+        (!waits.have.is_empty() && !waits.missing.is_empty())
+            .then(|| waits.report(&Situation::of_document(tenant, names, |_| false), goal))
     })
 }
 
@@ -309,6 +293,8 @@ impl EpochProgress {
 pub mod tests {
     use keymesh_snapshots::assert_snapshot;
 
+    use keymesh_advisor::situation::Operation;
+
     use super::*;
     use crate::testing::reports::committee;
 
@@ -337,7 +323,9 @@ pub mod tests {
             ready: 0,
             ready_needed: 3,
             committed: 0,
-            waits_for: waits.map(|waits| waits.report(&present)),
+            waits_for: waits.map(|waits| {
+                waits.report(&Situation::of_layout(&[present]), Some(Goal::Repair(Operation::ShareChange)))
+            }),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use keymesh_advisor::situation::parties::{members_that, providers};
 use keymesh_advisor::situation::{Committee, Margins, Member, Operation, Situation};
+use keymesh_advisor::words::committee_text;
 use keymesh_wire::quorum::Quorum;
 
 use crate::text::format::{count, indent, list_words};
@@ -128,42 +129,25 @@ fn provider_words(committees: &[Committee]) -> Vec<String> {
     lines
 }
 
-/// Returns advice for a committee whose custodians are all present, but all needed for a
-/// change. `place` is the committee's index if the root has several.
-pub fn advice(committee: &Committee, place: Option<usize>) -> Option<String> {
+/// Returns advice for a committee whose custodians are all present, but all needed for a change. `options` select it in commands.
+pub fn advice(committee: &Committee, options: &str) -> Option<String> {
     let (quorum, n) = (committee.quorum(), committee.members.len());
     let can_spare = |quorum| Operation::ShareChange.needs(quorum) < n;
     if can_spare(quorum) {
         return None;
     }
-    let fewer_faults = |faults: &usize| can_spare(Quorum { faults: *faults, ..quorum });
-    let of = place.map(|place| format!(" --of-committee {}", place + 1)).unwrap_or_default();
-    let names = committee.names().join(" ");
     let why = format!("Changes stop if one custodian fails, because they need the votes of all {n}");
-    Some(match (0..committee.faults).rev().find(fewer_faults) {
-        Some(faults) => {
-            let faults = faults_clause(n, faults);
-            format!(
-                "{why} (faults {}). While all of them run, change that: keymesh root reshare --to \"{} of {names}{faults}\"{of}",
-                committee.faults, committee.threshold
-            )
-        }
-        None => format!(
-            "{why}. Add a node while all of them run: keymesh root reshare --to \"{} of {names} NODE\"{of}",
-            committee.threshold
+    let (what, to) = match (0..committee.faults).rev().find(|faults| can_spare(Quorum { faults: *faults, ..quorum })) {
+        Some(faults) => (
+            format!(" (faults {}). While all of them run, change that", committee.faults),
+            committee_text(committee.threshold, &committee.names(), faults),
         ),
-    })
-}
-
-/// Returns the default number of dishonest custodians to tolerate. Below four custodians, this is 0: with 1, a change
-/// of the root would need every vote, so a lost custodian could never be replaced.
-pub fn default_faults(custodians: usize) -> u8 {
-    u8::from(custodians >= 4)
-}
-
-/// Returns the end of a committee's text, which is empty for the default number of faults.
-pub(crate) fn faults_clause(custodians: usize, faults: usize) -> String {
-    if faults == usize::from(default_faults(custodians)) { String::new() } else { format!(", faults {faults}") }
+        None => (
+            ". Add a node while all of them run".to_owned(),
+            format!("{} of {} NODE", committee.threshold, committee.names().join(" ")),
+        ),
+    };
+    Some(format!("{why}{what}: keymesh root reshare --to \"{to}\"{options}"))
 }
 
 #[cfg(test)]
@@ -180,7 +164,7 @@ mod tests {
     fn the_quickstarts_layout_can_lose_any_node_and_replace_it() {
         let layout = committee(&CLOUDS, 2, 0);
         assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 1, changes: 1, end: 2 });
-        assert_eq!(advice(&layout, None), None);
+        assert_eq!(advice(&layout, ""), None);
         assert_snapshot!("fault-tolerance", describe(&[layout]));
     }
 
@@ -188,7 +172,7 @@ mod tests {
     fn the_advice_for_a_layout_that_cannot_replace_a_custodian_is_a_command() {
         let layout = committee(&CLOUDS, 2, 1);
         assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 0, changes: 0, end: 2 });
-        let advice = advice(&layout, None).expect("something");
+        let advice = advice(&layout, "").expect("something");
         assert!(advice.ends_with("keymesh root reshare --to \"2 of n1 n2 n3\""), "{advice}");
         let words = describe(std::slice::from_ref(&layout));
         assert_snapshot!("fault-tolerance-without-margins", words, line(&layout, &[]));
@@ -197,7 +181,7 @@ mod tests {
     #[test]
     fn a_committee_that_needs_all_members_needs_another_node() {
         let layout = committee(&CLOUDS[..2], 2, 0);
-        let advice = advice(&layout, Some(1)).expect("something");
+        let advice = advice(&layout, " --of-committee 2").expect("something");
         assert!(advice.ends_with("--to \"2 of n1 n2 NODE\" --of-committee 2"), "{advice}");
     }
 

@@ -24,14 +24,12 @@ use super::layout;
 use super::recovery_sets::{RecoverySetReport, recovery_sets};
 use super::replaced_roots::RootDecisions;
 use super::trust_report::layout_of;
-use super::waiting_for;
 use crate::text::Render;
 use crate::text::format::{joined, list_words};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
-use keymesh_advisor::situation::Committee;
-use keymesh_advisor::situation::Margins;
+use keymesh_advisor::situation::{Committee, Goal, Margins, Situation};
 
 /// The result of `keymesh root status`.
 #[derive(Debug, Serialize)]
@@ -100,6 +98,9 @@ pub struct CommitteeStatus {
     /// Custodians that did not answer this command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
+    /// What admins should do about its custodians.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
     #[serde(skip)]
     pub layout: Committee,
     /// Reshares that lost the current epoch to another change.
@@ -124,14 +125,24 @@ impl RootStatus {
         now: WallTime,
         silent: &BTreeSet<NodeId>,
     ) -> Self {
+        let situation = Situation::of_document(tenant, names, |node| silent.contains(&node.node));
         let root = |root: &Root| {
             let layouts = layout_of(root, tenant, names);
             let unable = layouts.iter().flat_map(|layout| &layout.members).filter(|member| member.is_out());
             let absent = silent | &unable.map(|member| member.node).collect();
             let opens_with = hardware_terms::opens_with(&layouts, root.hardware.iter().map(|served| &served.term));
+            let changes = epochs_in_progress(document, tenant, root.id, names, now);
             let committees = (0u8..).zip(&root.committees).zip(layouts).map(|((place, committee), layout)| {
                 let lost_reshares = lost_reshares(document, root.id, place, committee);
-                CommitteeStatus::of(committee, layout, lost_reshares, tenant, names, silent)
+                let status = CommitteeStatus::of(committee, layout, lost_reshares, tenant, names, silent);
+                let leaving = status.accused.iter().map(|accused| accused.node).collect();
+                let next = situation.next(Goal::Replace { root: root.id, place: place.into(), leaving: &leaving });
+                // A change explains itself what it waits for.
+                let is_changing = changes.iter().any(|change| change.sharing.committee == place);
+                CommitteeStatus {
+                    next: next.filter(|_| root.live && !is_changing).map(|next| next.words("")),
+                    ..status
+                }
             });
             RootReport {
                 root: root.id,
@@ -142,7 +153,7 @@ impl RootStatus {
                 public_hash: hash_of(root),
                 opens_with,
                 committees: committees.collect(),
-                changes: epochs_in_progress(document, tenant, root.id, names, now),
+                changes,
                 recovery_sets: recovery_sets(tenant, root, names, now),
                 hardware: hardware_terms::terms(tenant, root, names),
             }
@@ -199,6 +210,7 @@ impl CommitteeStatus {
             older_shares_kept_for: names.sorted(&unconfirmed_members(tenant, committee)),
             can_be_lost: layout.margins(),
             silent: names.sorted(spec.members.iter().filter(|member| silent.contains(*member))),
+            next: None,
             layout,
             lost_reshares,
         }
@@ -252,11 +264,7 @@ impl Render for RootStatus {
             lines.extend(root.lines(has_others.then_some(root.root)).map(|line| format!("  {line}")));
         }
         for node in &self.fenced {
-            let has_seat = |root: &RootReport| root.live && root.committees.iter().any(|of| of.members.contains(node));
-            let advice = if self.roots.iter().any(has_seat) { "; replace it with `keymesh root reshare`" } else { "" };
-            lines.push(format!(
-                "{node} is FENCED: two machines used its identity. It no longer acts as a custodian{advice}"
-            ));
+            lines.push(format!("{node} is FENCED: two machines used its identity. It no longer acts as a custodian"));
             lines.extend(self.roots.iter().filter(|root| root.awaits_attestation(node)).map(|root| {
                 format!(
                     "  root {} cannot be created without it; use a root with other custodians",
@@ -364,7 +372,7 @@ impl CommitteeStatus {
         let mut notes = Vec::new();
         if live {
             notes.push(fault_tolerance::line(&self.layout, &self.silent));
-            notes.extend(fault_tolerance::advice(&self.layout, None));
+            notes.extend(fault_tolerance::advice(&self.layout, options));
         } else if self.attested.len() < self.n && self.epoch == 0 && !self.silent.is_empty() {
             let silent = list_words(&self.silent);
             notes.push(format!("{silent} did not answer, and all custodians have to run while a root is generated"));
@@ -383,7 +391,8 @@ impl CommitteeStatus {
             )
         }));
         notes.extend(self.accused.iter().map(Accused::describe));
-        notes.iter().map(|note| root_options::add(note, options)).collect()
+        notes.extend(self.next.iter().map(|next| format!("next: {next}")));
+        notes
     }
 }
 
@@ -400,13 +409,12 @@ fn explain_older_shares(
     let words = if !unconfirmed.is_empty() {
         let who = list_words(unconfirmed);
         format!(
-            "until {who} holds a new one, because a lost disk could make them necessary. If {who} is lost permanently, \
-             replace it (keymesh root reshare --to \"{}\"), or remove it from the tenant (keymesh tenant displace {})",
-            waiting_for::replaced(committee, unconfirmed),
+            "until {who} holds a new one, because a lost disk could make them necessary. If {who} is lost permanently, replace \
+             it, or remove it from the tenant (keymesh tenant displace {})",
             unconfirmed[0]
         )
     } else if committee.members.len() - missing < needed {
-        format!("until {needed} custodians hold new ones. Move the root to others with `keymesh root reshare`")
+        format!("until {needed} custodians hold new ones")
     } else {
         "until enough custodians confirm that they erased them".to_owned()
     };
@@ -469,6 +477,7 @@ mod tests {
             older_shares_kept_for: Vec::new(),
             can_be_lost: layout.margins(),
             silent: Vec::new(),
+            next: Some("replace n3 with `keymesh root reshare --to \"2 of n1 n2 NODE\"`".into()),
             layout,
             lost_reshares: Vec::new(),
         };
@@ -503,9 +512,6 @@ mod tests {
         assert_matches("root-status-recovery", &status);
         status.roots[0].hardware = vec![term(&["c1"])];
         assert_matches("root-status-hardware", &status);
-
-        let lines: String = status.roots[0].lines(Some(root)).collect();
-        assert!(lines.contains("`keymesh root reshare --root root_02020202`"), "{lines}");
 
         let committee = &mut status.roots[0].committees[0];
         (committee.missing, committee.silent) = (std::mem::take(&mut committee.attested), vec!["n2".into()]);

@@ -29,7 +29,7 @@ use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::format::list_words;
 use crate::text::names::Names;
-use keymesh_advisor::situation::Committee;
+use keymesh_advisor::situation::{Committee, Goal, Situation};
 
 /// A committee, and how long to wait for its new shares.
 #[derive(Debug, Clone)]
@@ -278,8 +278,7 @@ pub(super) fn wait(
             }
             Some(committee) => {
                 let held = format!("{} of {}", committee.holders.len(), committee.spec.members.len());
-                let options = root_options::of(tenant, &tenant.roots[&sharing.root], sharing.committee.into());
-                let why = root_options::add(&explain_missing_shares(tenant, committee, &names), &options);
+                let why = explain_missing_shares(tenant, sharing, committee, &names);
                 (format!("epoch {} is agreed on; {held} custodians have their shares", committee.epoch), why)
             }
             None => {
@@ -304,15 +303,13 @@ pub(super) fn wait(
 }
 
 /// Explains why some custodians do not have their shares of the present epoch.
-fn explain_missing_shares(tenant: &TenantState, committee: &RootCommittee, names: &Names) -> String {
+fn explain_missing_shares(tenant: &TenantState, sharing: EpochRef, committee: &RootCommittee, names: &Names) -> String {
     let awaited = unconfirmed_members(tenant, committee);
     let missing = committee.spec.members.iter().filter(|member| !committee.holders.contains(*member));
-    let inactive = names.list(missing.filter(|member| !awaited.contains(*member)));
-    if !inactive.is_empty() {
-        return format!(
-            "Custodians take no share if they are fenced or have left the tenant; replace {} with `keymesh root reshare`",
-            list_words(&inactive)
-        );
+    let leaving = missing.filter(|member| !awaited.contains(*member)).copied().collect();
+    let goal = Goal::Replace { root: sharing.root, place: sharing.committee.into(), leaving: &leaving };
+    if let Some(next) = Situation::of_document(tenant, names, |_| false).next(goal).filter(|_| !leaving.is_empty()) {
+        return format!("Custodians take no share if they are fenced or have left the tenant; {}", next.words(""));
     }
     let awaited = list_words(&names.sorted(&awaited));
     format!(

@@ -28,7 +28,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::upgrade;
 use crate::warning::WarningKind;
-use keymesh_advisor::situation::{Committee, Member, Operation};
+use keymesh_advisor::situation::Committee;
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -70,7 +70,7 @@ pub fn prepare(
     let (sharing, mut rivals) = (committee(tenant, &names), Vec::new());
     if let Ok(sharing @ EpochRef { root, committee, .. }) = sharing {
         let present = &tenant.roots[&root].committees[usize::from(committee)].spec;
-        ensure_enough_remain(&Committee::in_tenant(present, tenant, &names), &(&gone | &tenant.lost), &names)?;
+        ensure_enough_remain(&Committee::in_tenant(present, tenant, &names), &gone)?;
         let wanted = to.resolve(tenant, &names).ok();
         let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
         rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
@@ -101,31 +101,29 @@ fn agreed_rivals(document: &Document, sharing: EpochRef, wanted: Option<&Committ
 }
 
 /// Returns an error if the custodians that are not `lost` could not agree on new shares and deal them.
-fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>, names: &Names) -> Result<(), AdminError> {
-    let remaining = committee.members.iter().filter(|member| !lost.contains(&member.node));
-    // A displaced custodian can keep its vote.
-    let (unable, usable): (Vec<&Member>, Vec<&Member>) =
-        remaining.partition(|member| member.is_cloned() || names.is_removed(&member.node));
-    let (left, needed, why) =
-        (usable.len(), committee.needs(Operation::BlindRelease), with_obstacles(unable.iter().copied()));
+fn ensure_enough_remain(committee: &Committee, lost: &BTreeSet<NodeId>) -> Result<(), AdminError> {
+    let after = committee.declaring(lost);
+    if after.can_reshare() {
+        return Ok(());
+    }
+    let unable = Vec::from_iter(after.members.iter().filter(|member| !member.is_lost && member.is_out()));
+    let (why, mute) = (with_obstacles(unable.iter().copied()), after.nodes(|one| !one.is_lost && !one.votes()));
     let can_return = unable.iter().any(|member| !member.is_cloned());
-    let readmit = if can_return { ", and admit removed nodes again unless they were stolen" } else { "" };
-    let first = format!("nothing was declared. Start the lost nodes if they can start{readmit}");
-    if left < needed {
+    let bring_back = if can_return { ", and bring back those that left unless they were stolen" } else { "" };
+    let first = format!("nothing was declared. Start the lost nodes if they can start{bring_back}");
+    if !after.declaring(&mute).can_reshare() {
         let besides = if unable.is_empty() { String::new() } else { format!(" besides {why}") };
-        let what = format!("{} would be left{besides}, and new shares need {needed}", count(left, "custodian"));
-        return Err(AdminError::usage(what).hint(format!("{first}; otherwise see `keymesh root recover --help`")));
+        let what =
+            format!("{} would be left{besides}, which cannot create new shares", count(after.able(), "custodian"));
+        return Err(AdminError::usage(what).hint(format!("{first}; otherwise see `keymesh root status`")));
     }
-    if left < committee.needs(Operation::ShareChange) && !unable.is_empty() {
-        let unable: Vec<String> = unable.into_iter().map(|member| member.name.clone()).collect();
-        return Err(AdminError::usage(format!("all remaining custodians would have to agree, including {why}")).hint(format!(
-            "{first}. Otherwise stop every copy of {}, destroy their disks, and add {} to --lost. Anyone with a copy can then \
-             help others to decide against you",
-            list_words(&unable),
-            unable.join(" ")
-        )));
-    }
-    Ok(())
+    let mute = Vec::from_iter(unable.iter().filter(|one| mute.contains(&one.node)).map(|one| one.name.clone()));
+    Err(AdminError::usage(format!("all remaining custodians would have to agree, including {why}")).hint(format!(
+        "{first}. Otherwise stop every copy of {}, destroy their disks, and add {} to --lost. Anyone with a copy can then help \
+         others to decide against you",
+        list_words(&mute),
+        mute.join(" ")
+    )))
 }
 
 /// Like [`prepare`], for custodians by id. `if_it_answers` is the advice for a custodian that is not lost.
@@ -218,24 +216,27 @@ mod tests {
             let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], threshold, faults);
             five.members[4].hindrance = is_fenced.then_some(Hindrance::Cloned);
             let lost = five.members[..lost].iter().map(|member| member.node).collect();
-            ensure_enough_remain(&five, &lost, &Names::default()).map_err(|error| error.to_string())
+            ensure_enough_remain(&five, &lost).map_err(|error| error.to_string())
         };
         assert_eq!(check(3, 1, false, 2), Ok(()));
         assert!(check(3, 1, true, 2).is_err_and(|error| error.contains("2 custodians would be left besides n5")));
         assert!(check(3, 1, true, 1).is_err_and(|error| error.contains("including n5 (permanently fenced)")));
         // These three are a quorum, so they do not need the fenced one.
         assert_eq!(check(3, 0, true, 1), Ok(()));
+        assert!(check(3, 2, false, 2).is_err(), "with two faults, three cannot rule out an earlier agreement");
     }
 
     #[test]
     fn a_removed_custodian_does_not_count_among_the_remaining_ones() {
         let mut five = committee(&["aws/a", "aws/b", "gcp/a", "gcp/b", "azure/a"], 3, 1);
-        five.members[4].hindrance = Some(Hindrance::Displaced);
+        five.members[4].hindrance = Some(Hindrance::Removed);
         let (lost, removed) = (five.members[0].node, five.members[4].node);
-        let names = Names::default().with_removed_nodes([removed]);
-        let refusal = ensure_enough_remain(&five, &[lost].into(), &names).expect_err("n5 cannot agree").to_string();
+        let refusal = ensure_enough_remain(&five, &[lost].into()).expect_err("n5 cannot agree").to_string();
         assert!(refusal.contains("including n5 (displaced or removed)"), "{refusal}");
-        assert!(ensure_enough_remain(&five, &[lost, removed].into(), &names).is_ok());
+        assert!(ensure_enough_remain(&five, &[lost, removed].into()).is_ok());
+        five.members[4].hindrance = Some(Hindrance::Displaced);
+        assert!(ensure_enough_remain(&five, &[lost].into()).is_ok(), "a displaced one votes");
+        assert!(ensure_enough_remain(&five, &[lost, five.members[1].node].into()).is_err(), "but it deals no share");
     }
 
     #[test]

@@ -9,12 +9,12 @@
 
 use std::str::FromStr;
 
+use keymesh_advisor::words::{committee_text, default_faults};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::limits;
 
 use crate::error::AdminError;
-use crate::report::fault_tolerance::{default_faults, faults_clause};
 use crate::session::names;
 use crate::text::names::Names;
 
@@ -113,8 +113,7 @@ impl FromStr for CommitteeText {
 
 /// Writes a committee as users do.
 pub fn text_of(spec: &CommitteeSpec, names: &Names) -> String {
-    let faults = faults_clause(spec.members.len(), spec.faults.into());
-    format!("{} of {}{faults}", spec.threshold, names.list(&spec.members).join(" "))
+    committee_text(spec.threshold.into(), &names.list(&spec.members), spec.faults.into())
 }
 
 impl CommitteeText {

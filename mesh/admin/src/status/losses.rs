@@ -73,7 +73,7 @@ pub(super) fn compare_with_earlier(env: &Env, documents: &[(DocumentId, Vec<Row>
         let had = earlier.get(document)?;
         let details = weaknesses(rows.iter().filter(|row| had.contains(&row.loss)))?;
         let subject = if *document == mesh.into() { Subject::Mesh } else { Subject::Tenant((*document).into()) };
-        Some(Finding { condition: Condition::with_code(LOST_REDUNDANCY)?, subject, details })
+        Some(Finding::new(Condition::with_code(LOST_REDUNDANCY)?, subject, details))
     };
     documents.iter().filter_map(finding).collect()
 }

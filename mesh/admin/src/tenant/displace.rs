@@ -102,7 +102,7 @@ pub(crate) fn stop_without(tenant: &TenantState, names: &Names, displacements: &
     let before = Situation::of_tenant(tenant, &Surroundings::of_document(tenant, names));
     // Custodians that count approvals are needed for changes, too, which a displacement may stop.
     let releases = before.releases().filter(|release| *release != Operation::ApprovedRelease);
-    Stop::by(tenant, &before, displacements, releases.chain([Operation::OldRelease]))
+    Stop::by(&before, displacements, releases.chain([Operation::OldRelease]))
 }
 
 /// Returns a member of the mesh that was displaced from the tenant, by its name or id.

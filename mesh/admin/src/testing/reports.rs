@@ -100,6 +100,7 @@ pub fn named(letter: &str, places: &[&str], threshold: usize, faults: usize) -> 
             provider: zone.split('/').next().unwrap_or_default().to_owned(),
             own: false,
             is_lessee: true,
+            is_lost: false,
             hindrance: None,
         }
     };

@@ -99,7 +99,7 @@ pub fn of_backups(tenant: &PartialState, around: &Surroundings, writers: &BTreeS
     let lacking = members.filter(|node| around.levels.contains_key(*node) && !around.backed_up.contains_key(*node));
     let names: BTreeSet<String> = lacking.map(|node| around.name(node)).collect();
     let condition = Condition::with_code(CUSTODIAN_WITHOUT_BACKUP).filter(|_| !names.is_empty())?;
-    Some(Finding { condition, subject: Subject::Tenant(tenant.id()), details: list_words(&Vec::from_iter(names)) })
+    Some(Finding::new(condition, Subject::Tenant(tenant.id()), list_words(&Vec::from_iter(names))))
 }
 
 /// Keys wait for a backup, and there is no name for it. Naming recovery holders usually does this, so they come first.

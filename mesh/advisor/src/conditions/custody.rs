@@ -8,7 +8,6 @@ use keymesh_mesh::state::tenant::{EditionDelay, Root};
 use keymesh_wire::printable::count;
 
 use super::tenant::some_of;
-use crate::root_options;
 use crate::situation::{Custody, Hindrance, Need, Operation, Part, RootFacts, Situation, Surroundings};
 
 /// Returns the first committee that has too few custodians for an operation. A frozen one has its own condition.
@@ -62,12 +61,12 @@ pub(super) fn no_lessee(_: &TenantState, situation: &Situation) -> Option<String
 }
 
 /// Too few custodians answer to agree on changes, although keys are released.
-pub(super) fn stuck_changes(state: &TenantState, situation: &Situation) -> Option<String> {
+pub(super) fn stuck_changes(_: &TenantState, situation: &Situation) -> Option<String> {
     situation.needs(Operation::RightsChange).into_iter().find_map(|need| match need.part {
         Part::Committee(root, place)
             if need.spare().is_none() && root.committees[place].spare(Operation::BlindRelease).is_some() =>
         {
-            Some(describe(situation, &need) + &selection(state, state.roots.get(&root.id?)?, place))
+            Some(describe(situation, &need))
         }
         _ => None,
     })
@@ -88,7 +87,7 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
         let need = Need { able: committee.without(|member| lacks_share(member.node)).able(), ..need };
         let is_planned =
             committee.members.len() > need.needed && !committee.is_frozen && facts.custody != Custody::Lost;
-        (is_planned && need.able <= need.needed).then(|| describe(&situation, &need) + &selection(state, root, place))
+        (is_planned && need.able <= need.needed).then(|| describe(&situation, &need))
     })
 }
 
@@ -128,12 +127,6 @@ pub(super) fn missing_set_secrets(state: &TenantState, around: &Surroundings) ->
         (!awaited.is_empty()).then(|| format!("waiting for {}", around.name_all(&awaited)))
     };
     some_of(state.kept_roots().filter_map(of_root).collect())
-}
-
-/// Names the options that the reshare in a remedy needs for the committee with this index, if it needs any.
-pub(super) fn selection(state: &TenantState, root: &Root, place: usize) -> String {
-    let options = root_options::of(state, root, place);
-    if options.is_empty() { options } else { format!(" (to reshare, add `{}`)", options.trim_start()) }
 }
 
 /// Describes how many nodes of a group can contribute, and names the others with their reasons.

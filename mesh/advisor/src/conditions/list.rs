@@ -7,6 +7,7 @@ use super::Severity::{self, Critical, Info, Warning};
 use super::{
     Audience, Check, Condition, Stops, backups, custody, fleets, keys, lost_roots, mesh, node, survey, tenant,
 };
+use crate::situation::Operation;
 
 /// The code of a node's own trouble, which `/healthz` shows by itself.
 pub const NOT_SERVING: &str = "not-serving";
@@ -109,10 +110,7 @@ pub static CONDITIONS: &[Condition] = &[
         .stops(Stops::Part),
     Condition::new(TOO_FEW_CUSTODIANS, Critical, Check::Situation(custody::too_few))
         .says("too few custodians answer, so no keys are released once the current leases end")
-        .remedy(
-            "start the missing nodes, and repair those that serve no agents; if their disks are lost and the root has \
-             recovery holders: `keymesh root recover --to \"T of NODE ...\" --tenant TENANT`",
-        )
+        .repairs(Operation::BlindRelease)
         .after(10)
         .stops(Stops::AfterLeases),
     Condition::new(NO_LEASE, Critical, Check::Tenant(custody::no_lease))
@@ -148,7 +146,7 @@ pub static CONDITIONS: &[Condition] = &[
         .stops(Stops::Part),
     Condition::new(UNCOUNTED_APPROVALS, Critical, Check::Situation(custody::uncounted_approvals))
         .says("too few custodians answer to count approvals, so keys that need one for each opening are not released")
-        .remedy("start the missing nodes, and repair those that serve no agents")
+        .repairs(Operation::ApprovedRelease)
         .after(10)
         .stops(Stops::Part),
     Condition::new("conflicting-policies", Critical, Check::Tenant(tenant::conflicting_policies))
@@ -179,10 +177,7 @@ pub static CONDITIONS: &[Condition] = &[
         .remedy("repeat the command with a key that may read everything, when all nodes answer"),
     Condition::new("no-spare-custodian", Warning, Check::Tenant(custody::no_spare))
         .says("if one more custodian fails, no keys are released, and if its disk is lost, all keys may be lost")
-        .remedy(
-            "start or repair the named nodes, or replace them: `keymesh root reshare --to \"T of NODE ...\" --tenant \
-             TENANT`, with `--lost NODE` for a destroyed one",
-        )
+        .repairs(Operation::BlindRelease)
         .after(600)
         .limits_nodes(),
     Condition::new("outdated-nodes", Warning, Check::Tenant(tenant::outdated_nodes))
@@ -211,16 +206,10 @@ pub static CONDITIONS: &[Condition] = &[
         .details_for(Audience::Everyone),
     Condition::new("needed-nodes", Warning, Check::Survey(survey::needed))
         .says("tenants need nodes that the mesh removed, for their votes or shares of a root")
-        .remedy(
-            "do not erase them before an admin has moved the root: `keymesh root reshare --to \"T of NODE ...\" \
-             --tenant TENANT`; if too few custodians are left, admit the nodes again: `keymesh node admit INVITE`",
-        ),
+        .remedy("do not erase them before an admin has moved the root; `keymesh root status --tenant TENANT` names the next step"),
     Condition::new(STUCK_CHANGES, Warning, Check::Situation(custody::stuck_changes))
         .says("too few custodians answer for new machines, admins, roles and policies")
-        .remedy(
-            "start them; if their disks are lost: `keymesh root reshare --lost NODE --to \"T of NODE ...\" \
-             --tenant TENANT`",
-        )
+        .repairs(Operation::RightsChange)
         .after(60),
     Condition::new("silent-node", Warning, Check::Mesh(mesh::silent_nodes))
         .says("nodes do not answer")
@@ -239,10 +228,7 @@ pub static CONDITIONS: &[Condition] = &[
         .after(60),
     Condition::new("dishonest-custodian", Warning, Check::Tenant(tenant::dishonest_custodians))
         .says("a custodian sent false data, or two machines use its identity")
-        .remedy(
-            "find out who runs it, and replace it: `keymesh root reshare --to \"T of NODE ...\" --tenant \
-             TENANT`",
-        ),
+        .remedy("find out who runs it, and replace it as `keymesh root status --tenant TENANT` says"),
     Condition::new("cloned-machines", Warning, Check::Tenant(tenant::cloned_machines))
         .says("two machines use the key of one agent, and neither gets keys")
         .remedy(
@@ -535,7 +521,14 @@ impl Condition {
             // They name nodes, which `/healthz` has always done.
             Check::Node(_) | Check::Survey(_) => Audience::Everyone,
         };
-        Self { code, severity, check, is_limit, details_for, sentence: "", remedy: "", after: Millis(0), stops: None }
+        let (sentence, remedy, after) = ("", "", Millis(0));
+        Self { code, severity, check, is_limit, details_for, sentence, remedy, after, repairs: None, stops: None }
+    }
+
+    const fn repairs(self, operation: Operation) -> Self {
+        let remedy = "start or repair the missing custodians; if they are gone for good, `keymesh root status --tenant TENANT` \
+                      names the next step";
+        Self { remedy, repairs: Some(operation), ..self }
     }
 
     const fn says(self, sentence: &'static str) -> Self {

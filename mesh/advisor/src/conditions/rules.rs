@@ -16,5 +16,5 @@ pub fn older_level(mesh: &Document) -> Option<Level> {
 
 /// Returns the finding for a mesh at an [older level](older_level).
 pub fn of_older_mesh() -> Option<Finding> {
-    Some(Finding { condition: Condition::with_code(OLDER_MESH_RULES)?, subject: Subject::Mesh, details: String::new() })
+    Some(Finding::new(Condition::with_code(OLDER_MESH_RULES)?, Subject::Mesh, String::new()))
 }

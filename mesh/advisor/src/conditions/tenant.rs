@@ -13,7 +13,6 @@ use keymesh_wire::rfc3339;
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::custody::selection;
 use crate::paths::scope_path;
 use crate::proposal::summary::waived;
 use crate::situation::{Surroundings, is_given_up, is_lost};
@@ -122,11 +121,7 @@ pub(super) fn dishonest_custodians(tenant: &TenantState, around: &Surroundings) 
         accused.filter(|node| committee.spec.members.contains(node)).collect::<Vec<NodeId>>()
     });
     let bad: BTreeSet<NodeId> = bad.collect();
-    let first = tenant.live_roots().find_map(|root| {
-        let place = root.committees.iter().position(|one| one.spec.members.iter().any(|node| bad.contains(node)))?;
-        Some(selection(tenant, root, place))
-    })?;
-    Some(around.name_all(&bad) + &first)
+    (!bad.is_empty()).then(|| around.name_all(&bad))
 }
 
 /// Machines that get no keys until an admin decides which of two copies is the right one.

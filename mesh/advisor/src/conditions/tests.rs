@@ -118,15 +118,18 @@ fn releases_stop_without_enough_custodians_and_the_last_spare_is_reported_before
 #[test]
 fn the_root_and_committee_to_reshare_are_named_if_there_are_several() {
     let mut tenant = state(&TestTenant::new().tenant);
-    let details = |tenant: &TenantState, up| custody::no_spare(tenant, &reaching(up, NOW)).expect("no spare");
-    assert!(!details(&tenant, &NODES[..3]).contains("--"));
+    let remedy = |tenant: &TenantState| {
+        let found = of_tenant(tenant, &reaching(&NODES[..3], NOW));
+        found.iter().find(|finding| finding.condition.code == list::STUCK_CHANGES).expect("stuck").remedy("acme")
+    };
+    assert!(remedy(&tenant).ends_with("NODE NODE\" --tenant acme`"), "{}", remedy(&tenant));
     let mut other = tenant.live_root().expect("a root").clone();
     other.id = RootId::from_bytes([7; 32]);
     other.committees.push(other.committees[0].clone());
-    other.committees[1].holders = NODES[..3].iter().map(|name| who(name)).collect();
+    other.committees[0].spec.members.truncate(3);
+    tenant.roots.values_mut().for_each(|root| root.committees[0].spec.members.truncate(3));
     tenant.roots.insert(other.id, other);
-    let details = details(&tenant, &NODES);
-    assert!(details.contains("`--root root_07070707 --of-committee 2`"), "{details}");
+    assert!(remedy(&tenant).contains(" --root root_07070707 --of-committee 2 "), "{}", remedy(&tenant));
 }
 
 #[test]
@@ -279,7 +282,7 @@ fn below_level_4_the_health_check_shows_only_the_limits_of_level_3() {
     let text = |codes: &[&str], level| {
         let finding = |code: &&str| {
             let condition = Condition::with_code(code).expect("a row");
-            Finding { condition, subject: Subject::Mesh, details: String::new() }
+            Finding::new(condition, Subject::Mesh, String::new())
         };
         health_text(&public(&codes.iter().map(finding).collect::<Vec<_>>()), Level(level))
     };

@@ -1,7 +1,8 @@
 //! A committee with the known facts about its members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_mesh::agreement;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, Placement};
 use keymesh_wire::ids::NodeId;
@@ -39,6 +40,8 @@ pub struct Member {
     /// True if the hardware belongs to the tenant itself.
     pub own: bool,
     pub is_lessee: bool,
+    /// True if admins declared it lost, whichever other hindrance it has.
+    pub is_lost: bool,
     /// The reason why it does not contribute.
     pub hindrance: Option<Hindrance>,
 }
@@ -68,12 +71,14 @@ impl Member {
             provider: place(|placed| &placed.provider),
             own: placed.is_some_and(|placed| placed.own),
             is_lessee: placed.is_some_and(|placed| placed.lessee),
+            is_lost: false,
             hindrance: None,
         }
     }
 
     pub(super) fn of_tenant(node: &NodeId, tenant: &TenantState, around: &Surroundings) -> Self {
-        Self { hindrance: around.of_node(tenant, node), ..Self::new(*node, around.name(node), tenant.nodes.get(node)) }
+        let (hindrance, is_lost) = (around.of_node(tenant, node), tenant.lost.contains(node));
+        Self { hindrance, is_lost, ..Self::new(*node, around.name(node), tenant.nodes.get(node)) }
     }
 
     /// Returns true if it has the tenant's data and serves machines. A fence stops only its work as a custodian.
@@ -103,9 +108,23 @@ impl Member {
 
     /// Gives it another hindrance, unless it has a lasting one.
     pub(super) fn hinder(&mut self, hindrance: Hindrance) {
-        if !self.is_out() {
-            self.hindrance = Some(hindrance);
-        }
+        self.hindrance = match (self.hindrance, hindrance) {
+            (Some(Hindrance::Displaced), Hindrance::Silent) | (Some(Hindrance::Silent), Hindrance::Displaced) => {
+                Some(Hindrance::Gone)
+            }
+            (present, _) if self.is_out() => present,
+            _ => Some(hindrance),
+        };
+    }
+
+    pub(super) fn declare_lost(&mut self) {
+        self.is_lost = true;
+        self.hinder(Hindrance::Lost);
+    }
+
+    /// Returns true if it votes on changes. A displaced custodian does that as long as it runs, but no margin relies on it.
+    pub fn votes(&self) -> bool {
+        !self.is_lost && matches!(self.hindrance, None | Some(Hindrance::Displaced))
     }
 }
 
@@ -151,7 +170,34 @@ impl Committee {
 
     /// Returns the number of members that an operation needs.
     pub fn needs(&self, operation: Operation) -> usize {
-        operation.needs(self.quorum())
+        let usual = operation.needs(self.quorum());
+        let is_vote = matches!(operation, Operation::RightsChange | Operation::ShareChange);
+        // After a declared loss, all remaining members may agree instead.
+        if is_vote { self.rules().rest().map_or(usual, |rest| usual.min(rest.len())) } else { usual }
+    }
+
+    /// Returns true if enough members can agree on a new committee, and deal its shares.
+    pub fn can_reshare(&self) -> bool {
+        self.spare(Operation::BlindRelease).is_some() && self.rules().agrees(&self.nodes(Member::votes))
+    }
+
+    /// Returns the committee after admins have declared these members lost.
+    #[must_use]
+    pub fn declaring(&self, lost: &BTreeSet<NodeId>) -> Self {
+        let mut after = self.clone();
+        after.members.iter_mut().filter(|member| lost.contains(&member.node)).for_each(Member::declare_lost);
+        after
+    }
+
+    /// Returns the ids of the members that `is_meant` accepts.
+    pub fn nodes(&self, is_meant: impl Fn(&Member) -> bool) -> BTreeSet<NodeId> {
+        self.members.iter().filter(|member| is_meant(member)).map(|member| member.node).collect()
+    }
+
+    /// Returns the rules by which its members count votes.
+    fn rules(&self) -> agreement::Committee<NodeId> {
+        let all = self.members.iter().map(|member| member.node).collect();
+        agreement::Committee::new(all, self.faults, self.threshold, &self.nodes(|member| member.is_lost))
     }
 
     /// Counts the members that can contribute now.

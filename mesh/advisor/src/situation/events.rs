@@ -78,6 +78,9 @@ impl Situation {
                 self.nodes.remove(node);
                 self.voters.remove(node);
             }
+            Body::DeclareLost(nodes) => {
+                self.members_mut().filter(|member| nodes.contains(&member.node)).for_each(Member::declare_lost);
+            }
             Body::ProposeRoot(spec) => {
                 let committees = spec.committees.iter().map(|spec| self.committee(spec)).collect();
                 self.roots.push(RootFacts { committees, ..RootFacts::default() });

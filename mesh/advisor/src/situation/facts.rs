@@ -11,6 +11,7 @@ use keymesh_wire::sealing::SealingPublic;
 
 use super::losses::Loss;
 use super::{Committee, Custody, Hindrance, KeyKinds, Member, Purpose, RootFacts, Signers, Situation, Surroundings};
+use crate::names::Names;
 
 impl Situation {
     pub fn of(state: &DocumentState, around: &Surroundings) -> Self {
@@ -40,6 +41,11 @@ impl Situation {
     pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Self {
         let roots = tenant.kept_roots().filter(|root| !is_given_up(tenant, &root.id));
         Self::with_roots(tenant, roots.map(|root| RootFacts::of(tenant, root, around)).collect(), around)
+    }
+
+    /// Returns the situation of a tenant whose nodes all run, except the `silent` ones.
+    pub fn of_document(tenant: &TenantState, names: &Names, silent: impl Fn(&Member) -> bool) -> Self {
+        Self::of_tenant(tenant, &Surroundings::of_document(tenant, names)).without(silent)
     }
 
     /// Returns the situation of a tenant as if all its keys were under this root.
@@ -133,6 +139,8 @@ impl RootFacts {
             is_replaced: root.replaced_by.is_some(),
             is_retired: root.retired,
             holders: set.map(|(_, set)| (set.holders.holders.len(), set.holders.threshold.into())),
+            holder_set: set.map(|(id, _)| *id),
+            has_others: tenant.live_roots().any(|other| other.id != root.id),
         }
     }
 }

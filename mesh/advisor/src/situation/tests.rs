@@ -252,11 +252,10 @@ fn a_root_that_is_lost_or_unused_stops_no_release_under_another_one() {
 
 #[test]
 fn a_guard_names_what_a_removal_would_stop() {
-    let document = folded(&TestTenant::new().tenant);
     let stop = |before: &Situation, gone: &[&str]| {
         let removals = Vec::from_iter(gone.iter().map(|node| Body::RemoveNode(who(node))));
         let operations = before.releases().chain([Operation::ShareChange]);
-        Stop::by(document.tenant().expect("a tenant"), before, &removals, operations).map(|stop| stop.nodes())
+        Stop::by(before, &removals, operations).map(|stop| stop.nodes())
     };
     let (all, four, mut one_lessee) = (tenant(&NODES), tenant(&NODES[..4]), tenant(&NODES));
     one_lessee.nodes.values_mut().for_each(|member| member.is_lessee = member.node == who("n1"));

@@ -212,9 +212,10 @@ impl Summary {
         for condition in of_tenants() {
             let (details, subject) =
                 (self.conditions.get(condition.code)?.clone(), conditions::Subject::Tenant(tenant));
-            found.extend(details.map(|details| Finding { condition, subject, details }));
+            found.extend(details.map(|details| Finding::new(condition, subject, details)));
         }
-        Some(found)
+        let advise = |situation| found.iter().cloned().map(|finding| finding.advised(situation)).collect();
+        Some(self.situation.as_ref().map(advise).unwrap_or(found))
     }
 }
 

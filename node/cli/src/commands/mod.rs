@@ -96,10 +96,13 @@ It shows the proposals of the mesh and of all your tenants, and the machines of 
     /// Show all details of proposals, and withdraw your own
     Pending(pending::Proposals),
     /// Endorse proposals by id, without the questions of `approve`
-    #[command(after_help = "\
+    #[command(
+        hide = true,
+        after_help = "\
 Examples:
   keymesh endorse stm_51f0a2c4 --as bob.key
-  keymesh endorse stm_51f0a2c4 --by eve --as bob.key      # although eve was removed or suspended since")]
+  keymesh endorse stm_51f0a2c4 --by eve --as bob.key      # although eve was removed or suspended since"
+    )]
     Endorse {
         /// Proposals by id or by a unique start of it, as `keymesh pending` lists them
         #[arg(required = true, value_name = "STATEMENT")]
@@ -288,7 +291,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Init(init) => everyday::init::run(env, &init),
         Command::Inbox => Ok(Output::summary(&Inbox::read(env)?)),
         Command::Approve(approve) => everyday::approve::run(env, &approve),
-        Command::Why(why) => everyday::why::run(env, &why),
+        Command::Why(why) => everyday::why::run(env, why),
         Command::Who(who) => everyday::who::run(env, &who),
         Command::Revoke(revoke) => everyday::revoke::run(env, &revoke),
         Command::Restore(restore) => restore::run(env, restore),

@@ -1,6 +1,6 @@
 //! `keymesh policy`: sets, tests, explains and compares the Cedar policies of a scope.
 
-mod arguments;
+pub(super) mod arguments;
 
 use std::path::PathBuf;
 
@@ -74,7 +74,7 @@ Exits with 1 if the policy cannot be used, looks like a mistake, or takes keys f
     #[command(after_help = arguments::TEST)]
     Test(Test),
     /// Explain why an instance gets a key or not, and what would change that
-    #[command(after_help = arguments::EXPLAIN)]
+    #[command(hide = true, after_help = arguments::EXPLAIN)]
     Explain(Explain),
     /// Evaluate a draft against past requests: which machines would lose or gain access
     #[command(after_help = arguments::REPLAY)]

@@ -11,11 +11,11 @@ mod replace;
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::fault_tolerance::default_faults;
 use keymesh_admin::root;
 use keymesh_admin::session::committee::CommitteeText;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::time::parse_span;
+use keymesh_advisor::words::default_faults;
 use keymesh_wire::time::Millis;
 
 use self::hardware::TermFile;

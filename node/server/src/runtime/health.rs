@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn a_condition_counts_after_it_has_lasted_and_begins_again_after_a_pause() {
         let condition = Condition::with_code("silent-node").expect("a row");
-        let found = || vec![Finding { condition, subject: Subject::Mesh, details: String::new() }];
+        let found = || vec![Finding::new(condition, Subject::Mesh, String::new())];
         let mut lasting = Lasting::default();
         let late = |from: u64| BootTime(from).plus(condition.after);
         assert!(lasting.counted(found(), BootTime(0)).is_empty());

@@ -2,7 +2,7 @@
 
 use super::Step;
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::Life;
+use crate::lives::life::{Life, list, text};
 use crate::lives::model::{FIRST_KEY, FIRST_MACHINE, KeyState, NodeState};
 
 pub const STEPS: &[Step] = &[Step { name: "outage", weight: |model| model.weight(true, 2), run: outage }];
@@ -35,7 +35,13 @@ fn outage(life: &mut Life) -> Result<(), Fault> {
     life.net.kill(&stopped);
     life.soon(|| {
         let status = life.keymesh("ann").run(["status", "--check"])?;
-        Check::Status.require(status.status == Some(1), format!("only one node runs, but {}", status.failed()))
+        Check::Status.require(status.status == Some(1), format!("only one node runs, but {}", status.failed()))?;
+        // Nodes that only lost power must not be declared lost, so the first step is to start some of them.
+        let conditions = status.printed().value["conditions"].take();
+        let short = list(&conditions).iter().find(|condition| condition["code"] == "too-few-custodians");
+        let remedy = short.map(|condition| text(&condition["remedy"])).unwrap_or_default();
+        let starts_them = remedy.is_empty() || remedy.starts_with("start ") || life.model.unfinished() > 0;
+        Check::Advice.require(starts_them, format!("after a power failure, `status` advises: {remedy}"))
     })?;
     let gets = life.soon(|| compare(life, FIRST_MACHINE, FIRST_KEY))?;
     Check::Status.require(!gets, format!("`status --check` fails, but machines get {FIRST_KEY}"))?;

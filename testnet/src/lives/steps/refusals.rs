@@ -39,6 +39,11 @@ fn run(life: &mut Life) -> Result<(), Fault> {
     life.write("approvals.cedar", &format!("{PERMIT}\n{APPROVALS}"))?;
     life.write("forbid.cedar", FORBID)?;
     life.write("permit.cedar", PERMIT)?;
+    for (draft, status) in [("permit", 0), ("forbid", 1)] {
+        let line = format!("why join:{machine} {key} --policy {draft}.cedar --scope {keyring}");
+        let answer = life.may("ann", &line)?;
+        Check::Why.require(answer.status == Some(status), format!("`keymesh {line}` says: {}", output(&answer)))?;
+    }
     for (cause, advice) in [
         (format!("key suspend {key}"), "key resume"),
         (format!("key destroy {key}"), "key destroy"),

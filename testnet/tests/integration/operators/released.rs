@@ -274,7 +274,7 @@ fn a_tenant_of_the_first_release_rises_after_it_has_lost_a_custodian() {
     let approved = stored.user("bob").run(["approve", &proposal]).expect("it runs");
     let said = approved.printed().value;
     assert_eq!((approved.status, &said["endorsed"][0]["effective"]), (Some(1), &false.into()), "{said}");
-    assert!(said["notes"].to_string().contains("root reshare --lost n3 --to '2 of n1 n2'"), "{said}");
+    assert!(said["notes"].to_string().contains("declare n3 lost with"), "{said}");
     let stuck = stored.user("bob").run(["tenant", "upgrade", "acme"]).expect("it runs");
     assert_eq!((stuck.status, &stuck.printed().value["level"]), (Some(1), &2.into()));
     for admin in ["ann", "bob", "ann"] {

@@ -156,7 +156,7 @@ impl Obstacle {
             let condition = finding.condition;
             if condition.stops.is_some() || (has_to_enrol && condition.code == STUCK_CHANGES) {
                 self.why.push(finding.text());
-                self.next.push(condition.remedy_for(tenant));
+                self.next.push(finding.remedy(tenant));
             }
             if self.because == "no-refusal" && condition.stops > Some(Stops::Part) {
                 self.because = "unavailable";
@@ -203,7 +203,7 @@ mod tests {
         let is_bad = |code: &str| {
             let condition = Condition::with_code(code).expect("a row");
             let mut obstacle = Obstacle::of(None, &Names::default(), None, &[]);
-            obstacle.add_conditions("acme", &[Finding { condition, subject: Subject::Mesh, details: String::new() }]);
+            obstacle.add_conditions("acme", &[Finding::new(condition, Subject::Mesh, String::new())]);
             obstacle.is_bad()
         };
         assert_eq!(["too-few-custodians", "old-backup", STUCK_CHANGES].map(is_bad), [true, false, false]);
@@ -213,7 +213,7 @@ mod tests {
     fn a_join_file_is_advised_only_once_a_lost_root_is_replaced() {
         let advises_file = |code: &str| {
             let condition = Condition::with_code(code).expect("a row");
-            let found = [Finding { condition, subject: Subject::Mesh, details: String::new() }];
+            let found = [Finding::new(condition, Subject::Mesh, String::new())];
             let new = Obstacle::of(None, &Names::default(), Some("db"), &[]);
             [new, Obstacle::without_request("db")].map(|mut obstacle| {
                 obstacle.add_conditions("acme", &found);

@@ -212,7 +212,7 @@ impl Outage {
     }
 
     fn of(tenant: &PartialState, finding: &Finding) -> Self {
-        Self::new(printable(&finding.text()), finding.condition.remedy_for(tenant.name()))
+        Self::new(printable(&finding.text()), finding.remedy(tenant.name()))
     }
 }
 

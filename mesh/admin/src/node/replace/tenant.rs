@@ -20,7 +20,6 @@ use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
 use crate::report::handover::{Readiness, StepState};
 use crate::report::layout::with_obstacles;
 use crate::report::outcome::StatementStatus;
-use crate::report::waiting_for::admit_again;
 use crate::root::change;
 use crate::session::audit_log::saved;
 use crate::session::change_set::{ChangeSet, name_of, status_of};
@@ -35,7 +34,7 @@ use crate::text::format::{count, list_words};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::time::moment;
-use keymesh_advisor::situation::{Committee, Member, Operation, last_placement};
+use keymesh_advisor::situation::{Action, Committee, Goal, Operation, Situation, Surroundings, last_placement};
 
 /// A tenant as one round sees it.
 struct Tenant<'t> {
@@ -159,44 +158,31 @@ impl Run {
         let leaving = tenant.leaving.iter().copied().chain(gone.map(|member| member.node)).collect();
         let accepted = &state.accepted_providers;
         let handover = Handover { leaving: &leaving, successors: &successors, placed: &placed, accepted };
-        let of = if root.committees.len() > 1 { format!(" --of-committee {}", place + 1) } else { String::new() };
-        let options = format!("--tenant {} --root {id}{of}", shell_word(&state.name));
         let blocked = |why: String| Some(Err(StepState::Blocked { why }));
-        if committee.frozen {
-            return blocked(format!("{id} is frozen; replace it first: keymesh root replace --help"));
+        let (spec, option) = (handover.committee(&root.specs(), place.into()), format!(" {}", tenant.option()));
+        let around = Surroundings { up: self.up.clone(), ..Surroundings::of_document(state, &tenant.names) };
+        let goal = Goal::Replace { root: root.id, place: place.into(), leaving: &tenant.leaving };
+        let lost = committee.spec.members.iter().copied().filter(|node| tenant.is_declared_lost(node));
+        let next = Situation::of_root(state, root, &around).after([&Body::DeclareLost(lost.collect())]).next(goal)?;
+        // A replaced root that keys still need moves like any other.
+        let can_move = match &next.action {
+            Action::Reshare { lost, .. } => lost.is_empty(),
+            other => *other == Action::FinishReplacement && !committee.frozen,
+        };
+        if !can_move {
+            let advice =
+                spec.map_or_else(|| next.words(&option), |to| next.words_with(&option, &text_of(&to, &tenant.names)));
+            return blocked(format!("the custodians of {id} cannot hand over their shares; {advice}"));
         }
-        let Some(spec) = handover.committee(&root.specs(), place.into()) else {
+        let Some(spec) = spec else {
             let unable = with_obstacles(layout.members.iter().filter(|member| !tenant.leaving.contains(&member.node)));
             let without = if unable.is_empty() { unable } else { format!(" and without {unable}") };
             return blocked(format!(
                 "with these nodes{without}, {id} would not survive the loss of one, or a provider could open it alone; name more \
-                 nodes after --with, or place nodes with `keymesh tenant place NODE {}` and choose the custodians: \
-                 keymesh root reshare {options} --to \"T of NODE ...\"",
-                tenant.option()
+                 nodes after --with, or place nodes with `keymesh tenant place NODE{option}`, and {}",
+                next.words_with(&option, "T of NODE ...")
             ));
         };
-        // A displaced custodian still takes part in a reshare, so only the answers count.
-        let answering = Committee::of(&committee.spec, |node| Member::new(*node, String::new(), None));
-        let answering = answering.without(|member| !self.up.contains(&member.node));
-        let is_stuck = answering.spare(Operation::ShareChange).is_none();
-        let silent =
-            Vec::from_iter(committee.spec.members.iter().copied().filter(|node| is_stuck && !self.up.contains(node)));
-        let can_open = answering.spare(Operation::BlindRelease).is_some();
-        if !can_open || !silent.iter().all(|node| tenant.is_declared_lost(node)) {
-            let (removed, stopped): (Vec<NodeId>, Vec<NodeId>) =
-                silent.iter().partition(|node| tenant.names.is_removed(node));
-            let start = (!stopped.is_empty()).then(|| format!("start {}", list_words(&tenant.names.sorted(&stopped))));
-            let admit = (!removed.is_empty()).then(|| admit_again(&tenant.names.sorted(&removed)));
-            let remedy = Vec::from_iter(start.into_iter().chain(admit)).join(", and ");
-            let (silent, to) = (tenant.names.sorted(&silent), text_of(&spec, &tenant.names));
-            let command = match can_open {
-                true => format!("keymesh root reshare {options} --lost {} --to \"{to}\"", silent.join(" ")),
-                false => "keymesh root recover --help".to_owned(),
-            };
-            return blocked(format!(
-                "too few custodians of {id} answer; {remedy}, or if their disks are destroyed: {command}"
-            ));
-        }
         let sharing = EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 };
         Some(Ok(Reshare { sharing, spec: state.with_matched_successors(root, place, spec), recovery: None }))
     }

@@ -63,7 +63,7 @@ impl Places {
         let (subject, remedy) = match finding.subject {
             Subject::Tenant(tenant) => {
                 let name = self.tenant(&tenant);
-                (format!("tenant {name}"), condition.remedy_for(&name))
+                (format!("tenant {name}"), finding.remedy(&name))
             }
             Subject::Mesh | Subject::Node => (format!("mesh {}", self.mesh), condition.remedy.to_owned()),
         };
@@ -450,7 +450,7 @@ mod tests {
         assert_eq!((of(&hanging, &[]), of(&hanging[1..], &[])), (Releases::Unknown, Releases::Work));
         assert_eq!(of(&[reporting(1, NEWER_TENANTS, vec![])], &[]), Releases::Unknown);
         let condition = Condition::with_code("releases-halted").expect("a row");
-        let halt = Finding { condition, subject: Subject::Tenant(ACME), details: String::new() };
+        let halt = Finding::new(condition, Subject::Tenant(ACME), String::new());
         assert_eq!(of(&[reporting(2, "old-backup", vec![ACME])], &[halt]), Releases::Stopped);
         let mut node = reporting(2, "old-backup", vec![ACME]);
         if let NodeAnswer::Status { status, .. } = &mut node.answer {

@@ -368,8 +368,7 @@ mod tests {
         for node in nodes.iter_mut().take(2) {
             let NodeAnswer::Status { status, .. } = &mut node.answer else { continue };
             let condition = Condition::with_code("old-backup").expect("a row");
-            let finding =
-                Finding { condition, subject: Subject::Tenant(TenantId::from_bytes([9; 32])), details: String::new() };
+            let finding = Finding::new(condition, Subject::Tenant(TenantId::from_bytes([9; 32])), String::new());
             status.conditions = public(&[finding]).iter().map(ConditionStatus::from).collect();
             status.warnings.push("cannot decode a message".to_owned());
         }

@@ -66,7 +66,7 @@ its own facts. If the result depends on a missing fact, the case fails and names
 fields. A request counts as one for a volume, without approvals, unless the case contains `receipt = false` or
 `approvals = 2`. If the result depends on that, a note says so.
 `[policies]` with lines such as `payments = \"payments.cedar\"` tests drafts; paths are relative to the test file.
-Only policies are evaluated, not revocations: for the current access of an instance, see `keymesh policy explain`.
+Only policies are evaluated, not revocations: for the current access of an instance, see `keymesh why`.
 
 Exits with 0 if every case has the expected result, 1 if not or if a policy cannot be used, 2 if the test file is wrong,
 4 if no node answers.";

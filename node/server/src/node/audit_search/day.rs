@@ -19,7 +19,7 @@ use keymesh_wire::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 use super::Readable;
-use super::newest::{MAX_LINES, MAX_TIME, is_request, number_of, requests_query};
+use super::newest::{KINDS, MAX_LINES, MAX_TIME, is_request, number_of, requests_query};
 use crate::disk::audit_log::index::Index;
 
 /// The length of an hour in milliseconds.
@@ -138,7 +138,7 @@ impl DayCounters {
         let (updated, first) = (index.update(false), Day::first_hour(now));
         let query = AuditQuery { after: Some(*after), since: Some(WallTime(first * HOUR)), ..AuditQuery::default() };
         let (started, mut examined, mut is_late) = (Instant::now(), 0, false);
-        let found = index.find(&requests_query(tenant, &query, readable), |stored| {
+        let found = index.find(&requests_query(tenant, &KINDS, &query, readable), |stored| {
             if let Ok(record) = codec::decode::<AuditRecord>(&stored.payload, AuditRecord::LIMIT)
                 && (first..=first + HOURS).contains(&(record.time.0 / HOUR))
                 && is_request(&record, tenant, readable)

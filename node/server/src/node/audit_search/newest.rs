@@ -1,4 +1,4 @@
-//! The newest requests for keys in a node's log, for people who page back through the logs of all nodes.
+//! The newest requests for keys and refused enrolments in a node's log, for people who page back through the logs of all nodes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ use super::{Field, Readable, index_query, term};
 use crate::disk::audit_log::index::{Index, IndexQuery};
 
 /// The records of requests for keys: to a lessee, and to a custodian.
-const KINDS: [AuditKind; 2] = [AuditKind::Release, AuditKind::QuorumPartial];
+pub(super) const KINDS: [AuditKind; 2] = [AuditKind::Release, AuditKind::QuorumPartial];
 /// Number of lines at which a window ends. Equal refusals are one line.
 pub(super) const MAX_LINES: usize = 1000;
 /// Size as JSON at which a window ends, and the size that it never exceeds by much. It has to fit a frame.
@@ -73,6 +73,9 @@ pub struct Decided {
     pub reason_code: Option<String>,
     /// True if the node decided as one of several custodians, each of which records the request.
     pub is_shared: bool,
+    /// True if the machine asked to enrol, and not for a key.
+    #[serde(default)]
+    pub is_enrolment: bool,
     /// The task of a gateway, if it was allowed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<String>,
@@ -82,9 +85,9 @@ impl Decided {
     fn of(record: AuditRecord) -> Self {
         let AuditRecord { asker, instance, zone, key, client, reason, reason_code, outcome, kind, task, .. } = record;
         let refusal = (outcome == Outcome::Refused).then(|| reason.unwrap_or_default());
-        let is_shared = kind == AuditKind::QuorumPartial;
+        let (is_shared, is_enrolment) = (kind != AuditKind::Release, kind == AuditKind::Enrolment);
         let task = task.filter(|_| refusal.is_none());
-        Self { agent: asker, instance, zone, key, client, refusal, reason_code, is_shared, task }
+        Self { agent: asker, instance, zone, key, client, refusal, reason_code, is_shared, is_enrolment, task }
     }
 
     /// Returns the reason for a refusal, if this version knows it.
@@ -110,11 +113,16 @@ pub(super) fn number_of(record: &AuditRecord) -> u64 {
     request.as_bytes().as_chunks().0.iter().fold(0, |number, bytes| number ^ u64::from_be_bytes(*bytes))
 }
 
-/// Returns the index search for a tenant's requests for keys.
-pub(super) fn requests_query(tenant: TenantId, query: &AuditQuery, readable: &Readable) -> IndexQuery {
+/// Returns the index search for a tenant's records of these kinds.
+pub(super) fn requests_query(
+    tenant: TenantId,
+    kinds: &[AuditKind],
+    query: &AuditQuery,
+    readable: &Readable,
+) -> IndexQuery {
     let mut wanted = index_query(tenant, query, readable);
     if wanted.any_of.is_empty() {
-        wanted.any_of = KINDS.iter().map(|kind| term(&tenant, Field::Kind, &[*kind as u8])).collect();
+        wanted.any_of = kinds.iter().map(|kind| term(&tenant, Field::Kind, &[*kind as u8])).collect();
     }
     wanted
 }
@@ -124,7 +132,13 @@ pub(super) fn is_request(record: &AuditRecord, tenant: TenantId, readable: &Read
     record.tenant == Some(tenant) && KINDS.contains(&record.kind) && readable.contains(record)
 }
 
-/// Returns the newest requests for a tenant's keys that match the filter and that the reader may see.
+fn is_refused_enrolment(record: &AuditRecord, tenant: TenantId, readable: &Readable) -> bool {
+    (record.tenant, record.kind, record.outcome) == (Some(tenant), AuditKind::Enrolment, Outcome::Refused)
+        && readable.contains(record)
+}
+
+/// Returns the newest requests for a tenant's keys, and its refused enrolments, that match the filter and that the reader may
+/// see.
 pub(crate) fn read_newest(
     index: &mut Index,
     state: &TenantState,
@@ -135,7 +149,8 @@ pub(crate) fn read_newest(
     let (started, AuditQuery { since, until, .. }) = (Instant::now(), &filter.exact);
     let mut requests: BTreeMap<Decided, Vec<(WallTime, u64)>> = BTreeMap::new();
     let (mut examined, mut skipped, mut lines, mut bytes, mut end) = (0, 0, 0, 0, None);
-    let found = index.find_newest(&requests_query(state.tenant, &filter.exact, readable), u64::MAX, |stored| {
+    let query = requests_query(state.tenant, &[&KINDS[..], &[AuditKind::Enrolment]].concat(), &filter.exact, readable);
+    let found = index.find_newest(&query, u64::MAX, |stored| {
         let Ok(record) = codec::decode::<AuditRecord>(&stored.payload, AuditRecord::LIMIT) else {
             return ControlFlow::Continue(());
         };
@@ -155,7 +170,9 @@ pub(crate) fn read_newest(
             end = Some(time);
             return ControlFlow::Break(());
         }
-        if is_request(&record, state.tenant, readable) && filter.wants(&record, state) {
+        let is_listed =
+            is_request(&record, state.tenant, readable) || is_refused_enrolment(&record, state.tenant, readable);
+        if is_listed && filter.wants(&record, state) {
             let decided = Decided::of(record);
             let is_new = !requests.contains_key(&decided);
             lines += usize::from(is_new || decided.refusal.is_none());

@@ -195,6 +195,17 @@ fn windows_of_the_newest_requests_have_no_gaps() {
 }
 
 #[test]
+fn only_refused_enrolments_are_among_the_newest_requests() {
+    let enrolment = |outcome| AuditRecord { kind: AuditKind::Enrolment, outcome, tenant: Some(tenant(1)), ..record(1) };
+    let dir = tempfile::tempdir().expect("a folder");
+    fill(dir.path(), [Outcome::Allowed, Outcome::Refused].map(enrolment).into_iter());
+    let state = TenantState::empty(tenant(1), MeshId::from_bytes([1; 32]), "acme".to_owned(), 1);
+    let window =
+        newest::read_newest(&mut Index::new(dir.path(), ID, describe), &state, &Default::default(), &Readable::All);
+    assert!(matches!(&window.requests[..], [(one, _)] if one.is_enrolment && one.refusal.is_some()), "{window:?}");
+}
+
+#[test]
 fn a_day_counts_each_request_once_and_forgets_earlier_hours() {
     // Each hour has 100 requests of the tenant, of which 4 are refused.
     let at = |n: u64| AuditRecord { time: WallTime(n * day::HOUR / 200), ..record(n) };

@@ -58,7 +58,10 @@ pub(super) fn content(rows: &Rows<5>) -> Html {
         [machine(id), badge(state, tone), short_name(zone), short_name(image), short_name(launcher)]
     };
     html! {
-        p.intro { "An enrolled machine has proved who it is, and may ask for keys. Choose one to see its requests." }
+        p.intro {
+            "An enrolled machine has proved who it is, and may ask for keys. Choose one to see its requests. "
+            a href="/releases?decision=refused" { "Refused enrolments" } " are among the refused requests."
+        }
         (rows.table("You see no machine yet.", cells))
     }
 }

@@ -232,6 +232,7 @@ fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str
 /// Returns the decision. A custodian only allows a release, which needs several of them.
 fn decision(line: &Line) -> (&'static str, Tone) {
     match line.decided.refusal {
+        Some(_) if line.decided.is_enrolment => ("not enrolled", Tone::Bad),
         Some(_) => ("refused", Tone::Bad),
         None if line.delivery == Some(Delivery::Failed) => ("incomplete", Tone::Warn),
         None if line.delivery == Some(Delivery::Uncertain) => ("uncertain", Tone::Warn),

@@ -50,12 +50,12 @@ pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
     });
     let is_new = |warning: &&String| !reported.iter().any(|of| joined(&of.what, &of.remedy) == **warning);
     let events = status.warnings.iter().filter(is_new).map(|event| warning(event.clone(), String::new()));
-    let of_tenant = of_tenant(overview).into_iter().map(|(condition, what)| Item {
-        condition: Some(condition),
-        severity: condition.severity,
-        is_detail: is_detail(condition),
-        what,
-        remedy: condition.remedy_for(&state.name),
+    let of_tenant = of_tenant(overview).into_iter().map(|finding| Item {
+        condition: Some(finding.condition),
+        severity: finding.condition.severity,
+        is_detail: is_detail(finding.condition),
+        what: finding.text(),
+        remedy: finding.remedy(&state.name),
     });
     let others: Vec<Item> = of_tenant.chain(others).chain(events).collect();
     let worst = others.iter().filter(|item| item.is_detail).map(|item| item.severity).fold(Severity::Warning, Ord::min);
@@ -72,13 +72,13 @@ fn warning(what: String, remedy: String) -> Item {
     Item { condition: None, severity: Severity::Warning, is_detail: false, what, remedy }
 }
 
-fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
+fn of_tenant(overview: &Overview<'_>) -> Vec<Finding> {
     let Overview { state, status, .. } = overview;
     let reported = status.conditions.iter().filter(|condition| condition.tenants.contains(&state.tenant));
     let reported = reported.filter_map(|condition| Condition::with_code(&condition.code));
     if !overview.is_whole {
         // The visitor sees a part of the tenant, from which nothing follows about the rest.
-        return reported.map(|condition| (condition, condition.sentence.to_owned())).collect();
+        return reported.filter_map(|condition| Finding::about(state, condition.code, String::new())).collect();
     }
     let with = |code| reported.clone().filter(|condition| condition.code == code).map(|_| state.tenant).collect();
     let around =
@@ -86,11 +86,11 @@ fn of_tenant(overview: &Overview<'_>) -> Vec<(&'static Condition, String)> {
     let of_keys = overview.of_keys.iter().filter(|finding| finding.subject.tenant() == Some(state.tenant)).cloned();
     let of_disks = conditions::of_unformatted_disks(state.tenant, overview.unformatted);
     let found = conditions::of_tenant(state, &around).into_iter().chain(of_keys).chain(of_disks);
-    let found = found.map(|finding| match finding.condition.code {
-        LOCKED_OUT => Finding { details: locking_policies(overview), ..finding },
-        _ => finding,
-    });
-    found.map(|finding| (finding.condition, finding.text())).collect()
+    let mut found = Vec::from_iter(found);
+    for finding in found.iter_mut().filter(|finding| finding.condition.code == LOCKED_OUT) {
+        finding.details = locking_policies(overview);
+    }
+    found
 }
 
 fn locking_policies(overview: &Overview<'_>) -> String {
