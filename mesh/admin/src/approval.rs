@@ -225,6 +225,15 @@ pub(crate) fn lacking(
     Ok((undecided(waiting), silent))
 }
 
+/// Returns the denials that apply now according to any node. Use them only to inform the user.
+pub(crate) fn denials(env: &Env, part: &PartialTenant) -> Result<Vec<DecisionEntry>, AdminError> {
+    let (mut all, now) = (ApprovalOverview::query(env, part.tenant(), part.doors(), None)?.decisions, env.now());
+    all.retain(|entry| {
+        entry.verdict == Verdict::Deny && !entry.replaced && entry.until > now && entry.in_effect != Some(false)
+    });
+    Ok(all)
+}
+
 /// Returns the agents and instances that lack approvals according to any node. Use them only to tell the user to look.
 pub(crate) fn reported(env: &Env, part: &PartialTenant) -> Result<BTreeSet<(PrincipalId, String)>, AdminError> {
     let waiting = ApprovalOverview::query(env, part.tenant(), part.doors(), Some(WITHOUT_DECISIONS))?.waiting;

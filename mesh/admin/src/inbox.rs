@@ -79,6 +79,9 @@ pub struct WaitingMachine {
     pub request: WaitingRelease,
     /// Descriptions of what is unusual about it.
     pub unusual: Vec<&'static str>,
+    /// The approvers who have denied it. Until that ends, approvals have no effect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub denied_by: Vec<String>,
     pub may_approve: bool,
     /// True if the user launched it, or the one who did. No role lets the user approve it then.
     pub launched_by_you: bool,
@@ -235,7 +238,9 @@ impl Inbox {
     fn of_machines(env: &Env, part: &mut PartialTenant, me: &PrincipalId) -> Result<Self, AdminError> {
         let (waiting, silent) = approval::lacking(env, part)?;
         part.load_ids(&waiting.iter().map(|entry| entry.key).collect())?;
+        let denials = if waiting.is_empty() { Vec::new() } else { approval::denials(env, part)? };
         let tenant = part.tenant();
+        let names = principal_names(env, tenant);
         let is_mine = |entry: &AwaitedEntry| {
             tenant
                 .loaded_keys()
@@ -244,7 +249,9 @@ impl Inbox {
         };
         let describe = |entry: &AwaitedEntry| {
             let unusual = Anomaly::ALL.into_iter().filter(|what| entry.unusual.iter().any(|name| name == what.name()));
+            let denials = denials.iter().filter(|denial| (denial.agent, denial.key) == (entry.agent, entry.key));
             WaitingMachine {
+                denied_by: names.sorted(denials.map(|denial| &denial.approver)),
                 request: WaitingRelease::of(entry, key_path(tenant, &entry.key)),
                 unusual: unusual.map(Anomaly::describe).collect(),
                 launched_by_you: is_mine(entry),
@@ -253,7 +260,7 @@ impl Inbox {
         };
         let machines: Vec<WaitingMachine> = waiting.iter().map(describe).collect();
         let missing_role = machines.iter().any(|machine| !machine.may_approve && !machine.launched_by_you).then(|| {
-            let name = principal_names(env, tenant).name(me);
+            let name = names.name(me);
             format!("approving needs the role approver, also for admins: keymesh role grant {name}={me} approver")
         });
         let mut unread: Vec<Gap> =
@@ -364,7 +371,13 @@ impl WaitingMachine {
         let line = format!("{} wants {path}; {approvals}{of} approved", machine(&facts.instance));
         let unusual = self.unusual.iter().map(|what| format!("\n       UNUSUAL: {what}"));
         let own = self.launched_by_you.then(|| format!("\n       {LAUNCHED_BY_YOU}"));
-        printable(&line) + &unusual.chain(own).collect::<String>()
+        let denied = (!self.denied_by.is_empty()).then(|| {
+            format!(
+                "\n       DENIED by {}; until that ends, approvals have no effect",
+                printable(&list_words(&self.denied_by))
+            )
+        });
+        printable(&line) + &denied.into_iter().chain(unusual).chain(own).collect::<String>()
     }
 }
 

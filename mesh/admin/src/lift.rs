@@ -181,8 +181,12 @@ pub fn key(env: &Env, text: &str) -> Result<Plan, AdminError> {
         return deactivations::of_key(env, changes, id);
     }
     if state != KeyState::Suspended && !is_resumed() {
-        let state = state_word(state);
-        return Err(AdminError::usage(format!("key {text} is {state}; only a suspended key can be reactivated")));
+        let what = format!("key {text} is {}; only a suspended key can be reactivated", state_word(state));
+        let erase_after = tenant.keys.get(&id).and_then(|key| key.erase_after);
+        return Err(match erase_after.is_some_and(|after| tenant.can_cancel_erasure(after, env.now())) {
+            true => AdminError::usage(what).hint(format!("to keep it: keymesh key destroy {text} --cancel")),
+            false => AdminError::usage(what),
+        });
     }
     let text = text.to_owned();
     Ok(self::statements(env, changes, &statements)?.map(move |sent| resumed(sent, &statements, id, &text)))

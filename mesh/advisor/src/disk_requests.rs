@@ -443,7 +443,8 @@ impl DiskRequest {
             Want::NewAgent => format!("{name} has a new agent, which wants to replace the present one and get {paths}"),
             Want::Resumption => {
                 format!(
-                    "the destruction of {paths} has stopped, because a node reports that {name} runs, or that a machine asks for the key"
+                    "the destruction of {paths} has stopped, because {name} runs, a machine asks for the key, or an admin \
+                     proposed to lend or assign it"
                 )
             }
         };
@@ -468,10 +469,11 @@ impl DiskRequest {
     }
 }
 
-/// Describes a machine. Azure's evidence has no zone, image or launch time.
+/// Describes a machine. Some evidence has no zone, image or launch time.
 fn facts(facts: &InstanceFacts) -> String {
     let named = [("zone", &facts.zone), ("image", &facts.image)].into_iter().filter(|(_, value)| !value.is_empty());
-    let launched = (facts.provider != "azure").then(|| format!("launched {}", moment(facts.pending)));
+    let launched = (facts.provider != "azure" && facts.pending != WallTime(0))
+        .then(|| format!("launched {}", moment(facts.pending)));
     let all = [facts.instance.clone()].into_iter().chain(named.map(|(name, value)| format!("{name} {value}")));
     all.chain(launched).collect::<Vec<_>>().join(", ")
 }

@@ -44,8 +44,8 @@ pub(crate) fn ensure_can_be_given(env: &Env, tenant: &PartialState, id: &KeyId) 
     }
     if can_cancel && tenant.has(Rule::BLOCKS_DECIDE_ERASURES) && !key.unopposed_destructions().is_empty() {
         let what = format!(
-            "key {path} is being destroyed for lack of use. This proposal stops that, unless admins also destroyed it by name; \
-             check `keymesh key show {path}`, and then run `keymesh key resume {path}`"
+            "key {path} is being destroyed. This proposal only stops a destruction for lack of use, and no machine gets the key \
+             until admins cancel its destruction: keymesh key destroy {path} --cancel"
         );
         env.warn(WarningKind::LossOfKeys, what);
         return Ok(());

@@ -443,8 +443,9 @@ fn approvals(
         .then(|| format!("{} denied the release; until that ends, approvals have no effect", list_words(&denied)));
     let MissingApprovals { have, required } = missing;
     let machine = claim.facts.instance.rsplit(':').next().unwrap_or_default();
+    let first = if denied.is_empty() { "" } else { "the end of the denial, and then " };
     let next = format!(
-        "{} ({have} of {required} count), once the machine has asked again: keymesh approval approve {machine} --as \
+        "{first}{} ({have} of {required} count), once the machine has asked again: keymesh approval approve {machine} --as \
          KEYFILE",
         count(required - have, "further approval")
     );

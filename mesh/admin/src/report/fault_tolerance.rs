@@ -1,7 +1,8 @@
 //! Describes the fault tolerance of a root: how many custodians can fail, and what stops if more do.
 
-use keymesh_advisor::situation::parties::{members_that, providers};
-use keymesh_advisor::situation::{Committee, Margins, Member, Operation, Situation};
+use std::collections::BTreeSet;
+
+use keymesh_advisor::situation::{Committee, Margins, Member, Operation, Part, Situation};
 use keymesh_advisor::words::committee_text;
 use keymesh_wire::quorum::Quorum;
 
@@ -61,7 +62,8 @@ fn lose_disks(custodians: usize) -> &'static str {
 }
 
 /// Describes the fault tolerance in a table with explanations, for choosing or examining a layout.
-pub fn describe(committees: &[Committee]) -> String {
+pub fn describe(situation: &Situation) -> String {
+    let committees = Vec::from_iter(situation.committees());
     let several = committees.len() > 1;
     let titles = ["COMMITTEE", "FUNCTION", "NEEDS", "CAN FAIL"].map(str::to_owned);
     let mut table = Table::with_titles(titles[usize::from(!several)..].to_vec());
@@ -90,7 +92,7 @@ pub fn describe(committees: &[Committee]) -> String {
             ),
         });
     }
-    lines.extend(provider_words(committees));
+    lines.extend(provider_words(situation));
     lines.join("\n")
 }
 
@@ -100,27 +102,29 @@ pub(crate) fn of_committee(place: usize, committees: usize) -> String {
 }
 
 /// Describes what stops if a whole provider fails.
-fn provider_words(committees: &[Committee]) -> Vec<String> {
-    let (situation, mut harmless, mut lines) = (Situation::of_layout(committees), Vec::new(), Vec::new());
-    for provider in providers(committees) {
-        let after = situation.without(|member| member.provider == provider);
-        let all = [
-            (Operation::BlindRelease, "releases stop"),
-            (Operation::Enrolment, "enrolment stops"),
-            (Operation::ShareChange, "changes stop"),
-        ];
-        let stopped = all.into_iter().filter(|(operation, _)| after.shortfall(*operation).is_some());
-        let stopped = Vec::from_iter(stopped.map(|(_, words)| words.to_owned()));
+fn provider_words(situation: &Situation) -> Vec<String> {
+    let (mut harmless, mut lines) = (Vec::new(), Vec::new());
+    let nodes = || situation.nodes().chain(situation.committees().flat_map(|committee| &committee.members));
+    for provider in BTreeSet::from_iter(nodes().map(|node| &node.provider)) {
+        let after = situation.without(|member| member.provider == *provider);
+        let of_all_keys = after.shortfall(Operation::BlindRelease);
+        let releases =
+            situation.releases().filter(|release| of_all_keys.is_none() || *release == Operation::BlindRelease);
+        let mut stopped = Vec::from_iter(releases.chain([Operation::Enrolment, Operation::ShareChange]));
+        stopped.retain(|operation| after.shortfall(*operation).is_some());
         if stopped.is_empty() {
-            harmless.push(provider.to_owned());
+            harmless.push(provider.clone());
             continue;
         }
-        let nodes = members_that(committees, |member| member.provider == provider);
-        let ends = match stopped[0] == "releases stop" {
+        let names =
+            BTreeSet::from_iter(nodes().filter(|node| node.provider == *provider).map(|node| node.name.clone()));
+        let stopped = Vec::from_iter(stopped.iter().map(|operation| operation.stop().to_owned()));
+        let ends = match of_all_keys.is_some_and(|need| matches!(need.part, Part::Committee(..))) {
             true => "; if its disks are lost, so is the root",
             false => "",
         };
-        lines.push(format!("Without provider {provider} ({}) {}{ends}.", list_words(&nodes), list_words(&stopped)));
+        let (names, stopped) = (list_words(&Vec::from_iter(names)), list_words(&stopped));
+        lines.push(format!("Without provider {provider} ({names}) {stopped}{ends}."));
     }
     if !harmless.is_empty() {
         let any = if harmless.len() == 1 { "Provider" } else { "Any one of the providers" };
@@ -165,7 +169,7 @@ mod tests {
         let layout = committee(&CLOUDS, 2, 0);
         assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 1, changes: 1, end: 2 });
         assert_eq!(advice(&layout, ""), None);
-        assert_snapshot!("fault-tolerance", describe(&[layout]));
+        assert_snapshot!("fault-tolerance", describe(&Situation::of_layout(&[layout])));
     }
 
     #[test]
@@ -174,7 +178,7 @@ mod tests {
         assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 0, changes: 0, end: 2 });
         let advice = advice(&layout, "").expect("something");
         assert!(advice.ends_with("keymesh root reshare --to \"2 of n1 n2 n3\""), "{advice}");
-        let words = describe(std::slice::from_ref(&layout));
+        let words = describe(&Situation::of_layout(std::slice::from_ref(&layout)));
         assert_snapshot!("fault-tolerance-without-margins", words, line(&layout, &[]));
     }
 
@@ -189,7 +193,7 @@ mod tests {
     fn with_two_providers_each_is_needed_and_any_node_can_be_lost() {
         let layout = committee(&["aws/a", "aws/b", "own/a", "own/b"], 3, 1);
         assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 1, changes: 1, end: 2 });
-        let words = describe(&[layout]);
+        let words = describe(&Situation::of_layout(&[layout]));
         let said =
             "Without provider own (n3 and n4) releases stop, enrolment stops and changes stop; if its disks are lost";
         assert!(words.contains(said), "{words}");
@@ -224,5 +228,18 @@ mod tests {
         let layout = committee(&CLOUDS, 2, 0);
         let silent = |names: &[&str]| line(&layout, &names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>());
         assert_snapshot!("silent-custodians", silent(&["n3"]), silent(&["n2", "n3"]));
+    }
+
+    #[test]
+    fn the_provider_of_the_only_lessee_cannot_fail() {
+        let mut layout = committee(&["aws/a", "gcp/a", "azure/a"], 2, 0);
+        layout.members[1..].iter_mut().for_each(|member| member.is_lessee = false);
+        let mut situation = Situation::of_layout(&[layout]);
+        situation.keys.has_leased = true;
+        let lines = [
+            "Any one of the providers azure and gcp can fail without stopping any of this.",
+            "Without provider aws (n1) releases of leased keys stop.",
+        ];
+        assert_eq!(provider_words(&situation), lines);
     }
 }

@@ -18,7 +18,7 @@ use crate::text::format::{count, list_words};
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::natural_order::natural_key;
-use keymesh_advisor::situation::Committee;
+use keymesh_advisor::situation::{Committee, Situation};
 
 /// Returns the planner's committee for the tenant's nodes.
 pub fn committee(document: &Document, tenant: &TenantState, names: &Names) -> Result<CommitteeText, AdminError> {
@@ -89,7 +89,7 @@ pub fn describe(committees: &[Committee], warnings: &[String]) -> Vec<String> {
     let mut lines = vec![
         format!("The custodians of the root key will be {}.", list_words(&members)),
         format!("{} open it.", layout::phrase(committees)),
-        fault_tolerance::describe(committees),
+        fault_tolerance::describe(&Situation::of_layout(committees)),
     ];
     lines.extend(warnings.iter().map(|warning| format!("WARNING: {warning}")));
     lines

@@ -61,7 +61,7 @@ pub(crate) fn layout_text(situation: &Situation, view: &View) -> String {
         let safe = || format!("{survived} when any one zone is lost.");
         lines.push(zone_words(situation, operation, consequence).unwrap_or_else(safe));
     }
-    lines.push(fault_tolerance::describe(committees));
+    lines.push(fault_tolerance::describe(situation));
     lines.join("\n")
 }
 

@@ -115,7 +115,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
             ul #disks .cards { @for request in &waiting.disks { (disk(state, request)) } }
         }
     };
-    let commands = ["pending", "approval list"].map(|words| visit.command(words));
+    let commands = ["inbox", "pending", "approval list"].map(|words| visit.command(words));
     Ok(Reply::Page(Page::new("pending", "Pending decisions", commands.into(), content)))
 }
 

@@ -226,7 +226,7 @@ fn counts(id: &str, title: &str, counts: &[ReleaseCount], filtered: &dyn Fn(&str
             flagged(&number(count.refused), count.refused > 0),
         ]
     };
-    table(id, [title, "Allowed", "Refused"], &counts.iter().map(cells).collect::<Vec<_>>(), "None is known.")
+    table(id, [title, "Not refused", "Refused"], &counts.iter().map(cells).collect::<Vec<_>>(), "None is known.")
 }
 
 /// Returns the decision. A custodian only allows a release, which needs several of them.
