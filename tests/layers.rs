@@ -186,12 +186,9 @@ fn modules_of_the_server_depend_in_one_direction() {
 
 #[test]
 fn modules_of_the_command_line_depend_in_one_direction() {
-    let crates: [(&str, &[&str]); 2] =
-        [("mesh/admin", &["text", "report", "session", "backup"]), ("node/cli", &["output", "input", "commands"])];
-    for (folder, modules) in crates {
-        for (place, module) in modules.iter().enumerate() {
-            verify_uses(&without_tests(files_of(folder, module)), &modules[place + 1..]);
-        }
+    let modules = ["output", "input", "commands"];
+    for (place, module) in modules.iter().enumerate() {
+        verify_uses(&without_tests(files_of("node/cli", module)), &modules[place + 1..]);
     }
 }
 
@@ -253,18 +250,47 @@ const CORE: &[&[&str]] = &[
     &["replica"],
 ];
 
+/// The modules of the library for admins, in the same form.
+const ADMIN: &[&[&str]] = &[
+    &["change", "error", "generated", "warning"],
+    &["text"],
+    &["report"],
+    &["session"],
+    &["agent", "impact", "ticket"],
+    &["plan"],
+    &["approval", "halt", "holder", "issuer", "keyring", "lift", "mesh", "policy", "role", "tenant"],
+    &["audit", "evidence", "fleet", "upgrade"],
+    &["key"],
+    &["client", "disk", "namespace", "root"],
+    &["node", "person"],
+    &["admins", "backup", "proposal"],
+    &["inbox", "lift_by_name", "status"],
+    &["machine"],
+    &["tenant_file"],
+];
+
 #[test]
 fn modules_of_the_core_depend_in_one_direction() {
-    for (place, line) in CORE.iter().enumerate() {
+    verify_order("mesh", CORE);
+}
+
+#[test]
+fn modules_of_the_library_for_admins_depend_in_one_direction() {
+    verify_order("mesh/admin", ADMIN);
+}
+
+/// Fails if a module of the package is not in these lines, or uses one that is not above its own.
+fn verify_order(package: &str, lines: &[&[&str]]) {
+    for (place, line) in lines.iter().enumerate() {
         for module in *line {
-            let banned = CORE[place..].concat().into_iter().filter(|other| other != module);
-            verify_uses(&without_tests(files_of("mesh", module)), &banned.collect::<Vec<_>>());
+            let banned = lines[place..].concat().into_iter().filter(|other| other != module);
+            verify_uses(&without_tests(files_of(package, module)), &banned.collect::<Vec<_>>());
         }
     }
-    let root = &files_of("mesh", "lib")[Path::new("lib.rs")];
+    let root = files_of(package, "lib")[Path::new("lib.rs")].replace("#[cfg(test)]\n", "#[cfg(test)] ");
     let declared = root.lines().filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod "));
     for module in declared.filter_map(|module| module.strip_suffix(';')) {
-        assert!(CORE.concat().contains(&module), "add `{module}` to `CORE`");
+        assert!(lines.concat().contains(&module), "add `{module}` to the lines of {package}");
     }
 }
 

@@ -20,7 +20,7 @@ use list::EvidenceList;
 use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::fleet;
+use crate::issuer;
 use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::clock;
@@ -61,7 +61,7 @@ pub fn distrust(env: &Env, which: &str) -> Result<Plan, AdminError> {
     let fingerprint = find(&changes, which)?;
     ensure_only_restricts(changes.held.tenant(), &fingerprint)?;
     let tenant = changes.held.tenant();
-    let fleets = tenant.evidence_roots.get(&fingerprint).and_then(|file| fleet::after_distrust(tenant, file));
+    let fleets = tenant.evidence_roots.get(&fingerprint).and_then(|file| issuer::after_distrust(tenant, file));
     // A waiting rotation of an issuer can contain the same keys.
     let issuer = tenant.issuers().find(|(hash, _)| *hash == fingerprint);
     let others = issuer.map(|(_, issuer)| crate::issuer::all_definitions(&changes.held.document, &issuer.name));

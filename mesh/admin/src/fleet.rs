@@ -10,13 +10,6 @@ mod user_data;
 pub mod why;
 
 use keymesh_advisor::fleets::FleetStatus;
-use keymesh_entries::excerpts::summary::SummaryQuery;
-use keymesh_mesh::state::TenantState;
-use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::tenant::Fleet;
-use keymesh_wire::body::{Body, EvidenceKind, Issuer, NewFleet, fleet_of_launcher};
-use keymesh_wire::ids::KeyringId;
-use keymesh_wire::text::trim_copied;
 
 pub use self::add::{add, add_with_rule};
 pub(crate) use self::add::{declared, define, ensure_usable};
@@ -26,11 +19,11 @@ pub use self::rule::Account;
 pub use self::user_data::Template;
 use crate::error::{AdminError, ErrorKind};
 use crate::report::fleets::{FleetList, FleetReport};
-use crate::session::clock;
 use crate::session::env::Env;
-use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
+use crate::session::fleets::name_in;
+use crate::session::fleets::proposed;
+use crate::session::fleets::statuses;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
-use crate::text::format::list_words;
 
 /// Lists the fleets.
 pub fn list(env: &Env) -> Result<FleetList, AdminError> {
@@ -44,26 +37,11 @@ pub fn list(env: &Env) -> Result<FleetList, AdminError> {
     })
 }
 
-/// Returns the keyrings of all fleets, including those that still wait for other admins.
-pub(crate) fn keyrings(env: &Env) -> Result<Vec<KeyringId>, AdminError> {
-    excerpts::read(env, None, |mut part| {
-        let (statuses, undecided) = (statuses(env, &mut part)?, part.undecided()?.with_steps()?);
-        let defined = statuses.iter().map(|status| &status.fleet.definition);
-        Ok(defined.chain(proposed(&undecided).map(|(_, new)| new)).map(|fleet| fleet.keyring).collect())
-    })
-}
-
 /// Returns one fleet.
 pub fn show(env: &Env, text: &str) -> Result<FleetReport, AdminError> {
     excerpts::read(env, None, |mut part| {
         find(env, &mut part, text).map(|status| FleetReport::of(part.tenant(), status))
     })
-}
-
-/// Returns the name of a fleet, which users can also write as a launcher: `fleet:web`.
-pub(crate) fn name_in(text: &str) -> String {
-    let text = trim_copied(text).to_lowercase();
-    fleet_of_launcher(&text).unwrap_or(&text).to_owned()
 }
 
 /// Finds a fleet that is in effect.
@@ -85,44 +63,6 @@ pub(crate) fn find(env: &Env, part: &mut PartialTenant, text: &str) -> Result<Fl
 
 pub(crate) fn is_proposed(part: &mut PartialTenant, name: &str) -> Result<bool, AdminError> {
     Ok(proposed(&part.undecided()?.with_steps()?).any(|(_, new)| new.name == name))
-}
-
-/// Describes how distrusting a file affects the fleets that use it: as their issuer, or as the root of Azure's documents.
-pub(crate) fn after_distrust(tenant: &TenantState, (kind, file): &(EvidenceKind, Vec<u8>)) -> Option<String> {
-    let issuer = Issuer::from_trusted(*kind, file);
-    let names = fleets_using(tenant, |fleet| match &issuer {
-        Some(issuer) => fleet.issuers.contains(&issuer.name),
-        None => *kind == EvidenceKind::AzureAttestedDocument && fleet.definition.cloud.rule().is_none(),
-    })?;
-    match tenant.has(Rule::MEMBERS_PROVE_INSTANCES) {
-        true => Some(format!(
-            "In {names}, this can stop boots, enrolments and renewals, because members prove their instances with it. Open volumes \
-             stay open until a member's term ends. To keep them booting: keymesh machine waive-proof fleet:NAME"
-        )),
-        false => issuer.map(|_| format!(
-            "In {names}, this stops only enrolments and renewals: members get keys until their term ends. To refuse them now: \
-             keymesh fleet revoke NAME"
-        )),
-    }
-}
-
-/// Names the fleets that pass a test, if there are any.
-fn fleets_using(tenant: &TenantState, uses: impl Fn(&Fleet) -> bool) -> Option<String> {
-    let names =
-        Vec::from_iter(tenant.fleets.iter().filter(|(_, fleet)| uses(fleet)).map(|(name, _)| format!("fleet {name}")));
-    (!names.is_empty()).then(|| list_words(&names))
-}
-
-fn statuses(env: &Env, part: &mut PartialTenant) -> Result<Vec<FleetStatus>, AdminError> {
-    Ok(part.summary(&SummaryQuery::for_fleets(clock::best(env)))?.fleets)
-}
-
-/// Returns the definitions that wait for admins or for a block.
-fn proposed(undecided: &Undecided) -> impl Iterator<Item = (&VerifiedProposal, &NewFleet)> {
-    undecided.decisions().filter_map(|(proposal, decision)| match decision {
-        Body::SetFleet(new) => Some((proposal, new)),
-        _ => None,
-    })
 }
 
 #[cfg(test)]

@@ -7,8 +7,10 @@ pub mod rule;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use keymesh_mesh::state::Document;
-use keymesh_wire::body::{Body, Issuer};
+use keymesh_mesh::state::authority::Rule;
+use keymesh_mesh::state::tenant::Fleet;
+use keymesh_mesh::state::{Document, TenantState};
+use keymesh_wire::body::{Body, EvidenceKind, Issuer};
 use keymesh_wire::ids::BlobHash;
 use keymesh_wire::printable::list_words;
 use keymesh_wire::printable::printable;
@@ -100,7 +102,7 @@ pub fn distrust(env: &Env, name: &str) -> Result<Plan, AdminError> {
         return Err(rule::unknown_issuer(tenant, name));
     }
     let clients = list::clients_of(tenant, name);
-    let mut effects = Vec::from_iter(crate::fleet::after_distrust(tenant, &tenant.evidence_roots[&gone[0]]));
+    let mut effects = Vec::from_iter(after_distrust(tenant, &tenant.evidence_roots[&gone[0]]));
     if !clients.is_empty() {
         effects.push(format!("These clients lose their sessions and cannot log in: {}", list_words(&clients)));
     }
@@ -125,6 +127,32 @@ pub(crate) fn all_definitions(document: &Document, name: &str) -> BTreeSet<BlobH
         _ => None,
     });
     issuers.filter(|issuer| issuer.name == name).map(|issuer| issuer.fingerprint()).collect()
+}
+
+/// Describes how distrusting a file affects the fleets that use it: as their issuer, or as the root of Azure's documents.
+pub(crate) fn after_distrust(tenant: &TenantState, (kind, file): &(EvidenceKind, Vec<u8>)) -> Option<String> {
+    let issuer = Issuer::from_trusted(*kind, file);
+    let names = fleets_using(tenant, |fleet| match &issuer {
+        Some(issuer) => fleet.issuers.contains(&issuer.name),
+        None => *kind == EvidenceKind::AzureAttestedDocument && fleet.definition.cloud.rule().is_none(),
+    })?;
+    match tenant.has(Rule::MEMBERS_PROVE_INSTANCES) {
+        true => Some(format!(
+            "In {names}, this can stop boots, enrolments and renewals, because members prove their instances with it. Open volumes \
+             stay open until a member's term ends. To keep them booting: keymesh machine waive-proof fleet:NAME"
+        )),
+        false => issuer.map(|_| format!(
+            "In {names}, this stops only enrolments and renewals: members get keys until their term ends. To refuse them now: \
+             keymesh fleet revoke NAME"
+        )),
+    }
+}
+
+/// Names the fleets that pass a test, if there are any.
+fn fleets_using(tenant: &TenantState, uses: impl Fn(&Fleet) -> bool) -> Option<String> {
+    let names =
+        Vec::from_iter(tenant.fleets.iter().filter(|(_, fleet)| uses(fleet)).map(|(name, _)| format!("fleet {name}")));
+    (!names.is_empty()).then(|| list_words(&names))
 }
 
 #[cfg(test)]

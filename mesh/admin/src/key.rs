@@ -13,7 +13,6 @@ pub(crate) mod index_users;
 pub(crate) mod left_out;
 pub mod max_age;
 pub mod of_clients;
-pub(crate) mod old_names;
 pub mod orphans;
 pub mod rotate;
 
@@ -45,7 +44,7 @@ use crate::session::key_lengths;
 use crate::session::names::{self, principal_names};
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::session::sealing::{self, Material};
-use crate::session::{clock, equal_proposal};
+use crate::session::{clock, equal_proposal, old_names};
 use crate::text::names::{key_path, keyring_path};
 use crate::text::natural_order::natural_key;
 use crate::text::page::PageRequest;

@@ -50,6 +50,8 @@ pub mod keyring;
 #[doc(hidden)]
 pub mod lift;
 #[doc(hidden)]
+pub mod lift_by_name;
+#[doc(hidden)]
 pub mod machine;
 #[doc(hidden)]
 pub mod mesh;

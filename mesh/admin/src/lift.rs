@@ -1,7 +1,6 @@
 //! Lifts revocations and suspensions of keys, and cancels erasures that are not final.
 
 mod by_author;
-pub mod by_name;
 pub mod deactivations;
 
 use crate::error::AdminError;
@@ -10,7 +9,7 @@ use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
-use crate::session::{clock, equal_proposal, names, subject};
+use crate::session::{clock, equal_proposal, fleets, names, subject};
 use crate::text::format::count;
 use crate::text::time::moment;
 use crate::text::words::{state_word, subject_words};
@@ -94,7 +93,7 @@ pub fn revocation(env: &Env, text: &str) -> Result<Plan, AdminError> {
         _ if text.starts_with("stm_") => names::is_id_prefix(&statement.to_string(), "stm_", text),
         Subject::Instance(id) => subject::is_called(id, text),
         Subject::Agent(id) => names::is_id_prefix(&id.to_string(), "who_", text),
-        Subject::Fleet(fleet) => *fleet == crate::fleet::name_in(text),
+        Subject::Fleet(fleet) => *fleet == fleets::name_in(text),
     };
     let in_force = tenant.denials.values().map(|denial| (denial.statement, &denial.subject));
     let mut meant: Vec<(StatementId, &Subject)> = in_force.filter(is_meant).collect();

@@ -3,7 +3,6 @@
 pub mod add;
 pub mod forget;
 pub mod fork;
-pub mod permits;
 pub mod replace;
 pub mod revoke;
 #[doc(hidden)]

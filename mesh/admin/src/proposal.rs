@@ -1,5 +1,15 @@
 //! Describes pending proposals, from a whole document or from excerpts.
 
+/// Returns the sets of holders among the proposals with these ids, or starts of ids.
+pub fn holder_sets(env: &Env, proposals: &[String]) -> Result<Vec<HolderSet>, AdminError> {
+    let places = Places::read(env)?;
+    let named = endorse::targets(&places, proposals, &env.signer()?.principal())?;
+    let body = |id| places.read.iter().find_map(|place| place.held.document.graph().get(id)?.body());
+    let sets =
+        named.iter().filter_map(|id| if let Body::NameHolders(set) = body(id)? { Some(set.clone()) } else { None });
+    Ok(sets.collect())
+}
+
 #[cfg(test)]
 mod assessment_tests;
 pub mod closed;
@@ -12,6 +22,8 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
+use keymesh_advisor::policy::permits::{Permit, sharing_fleet};
 use keymesh_advisor::proposal::fate::{Fates, Outdated};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
@@ -19,28 +31,28 @@ use keymesh_advisor::proposal::{Details, GatheredDetails, details_in_overview};
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
-use keymesh_wire::body::{Body, Scope};
+use keymesh_wire::body::{Body, HolderSet};
 use keymesh_wire::ids::{DocumentId, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 use serde_json::{Map, Value, json};
 
 pub use self::endorse::{endorse, endorse_described, endorse_listed};
-pub(crate) use self::endorse::{refusal, targets};
 pub use self::withdraw::withdraw;
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published;
 use crate::impact::permanent_effect;
 use crate::lift;
-use crate::machine::permits::{self, Permit, sharing_fleet};
 use crate::node::remove;
+use crate::policy::owners::in_force;
+use crate::policy::owners::permits_owners;
 use crate::report::pending::PendingProposal;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
 use crate::session::lost_redundancy;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
-use crate::session::places::Place;
+use crate::session::places::{Place, Places};
 use crate::text::format::{list_words, to_json};
 use crate::text::names::{Names, key_path, scope_path};
 
@@ -144,13 +156,6 @@ pub(crate) fn added_permit(body: &Body, tenant: &PartialState) -> Option<Permit>
     permits::added(in_force(tenant, &new.scope)?, &new.text)
 }
 
-/// Returns the path of the scope to whose policy a proposal adds the permit for owners, if it changes nothing else.
-pub(crate) fn permits_owners(body: &Body, tenant: &PartialState) -> Option<String> {
-    let Body::SetPolicy(new) = body else { return None };
-    let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
-    (added == permits::FOR_OWNERS).then(|| scope_path(tenant, &new.scope))
-}
-
 /// Returns the words that a warning adds to the sentence about its proposal.
 fn remark(warning: &Warning) -> Option<String> {
     match warning {
@@ -158,15 +163,6 @@ fn remark(warning: &Warning) -> Option<String> {
             Some(format!(", WITHOUT the conditions of the permits of {}", list_words(policies)))
         }
         Warning::Abandoned { .. } => Some(" (a LATER FILE does not ask for this)".to_owned()),
-        _ => None,
-    }
-}
-
-/// Returns the text of a scope's policy, unless it has several.
-fn in_force<'t>(tenant: &'t PartialState, scope: &Scope) -> Option<&'t str> {
-    match permits::final_policies(tenant, scope)[..] {
-        [] => Some(""),
-        [text] => Some(text),
         _ => None,
     }
 }

@@ -38,15 +38,14 @@ use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::{Door, Env};
+use crate::session::lost_redundancy;
 use crate::session::names::principal_names;
 use crate::session::root_lookup;
 use crate::text::Render;
 use crate::text::format::list_words;
-use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::view::View;
-use crate::warning::WarningKind;
-use keymesh_advisor::situation::{Committee, Goal, Operation, Situation, parties};
+use keymesh_advisor::situation::{Committee, Operation, Situation, parties};
 
 /// Proposes a root. Without committees in `texts`, chooses the custodians of the tenant's first root.
 pub fn create(
@@ -280,29 +279,12 @@ pub fn status(env: &Env, wait: Option<Millis>) -> Result<RootStatus, AdminError>
             }
             _ => {
                 let names = principal_names(env, tenant);
-                warn_of_removed_custodians(env, tenant, &names);
+                lost_redundancy::warn_of_removed_custodians(env, tenant, &names);
                 let silent = silent_nodes(env, &read.held);
                 let mut status = RootStatus::of(&read.held.document, tenant, &names, env.now(), &silent);
                 status.waited_ms =
                     wait.map(|_| u64::try_from(env.platform.since(started).as_millis()).unwrap_or(u64::MAX));
                 return Ok(status);
-            }
-        }
-    }
-}
-
-/// Says what to do about custodians that operators have removed from the mesh.
-pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
-    let situation = Situation::of_document(tenant, names, |_| false);
-    for root in tenant.kept_roots() {
-        for (place, committee) in root.committees.iter().enumerate() {
-            let mut leaving = BTreeSet::from_iter(committee.spec.members.iter().copied());
-            leaving.retain(|node| names.is_removed(node) && !tenant.lost.contains(node));
-            let next = situation.next(Goal::Replace { root: root.id, place, leaving: &leaving });
-            if let Some(next) = next.filter(|_| !leaving.is_empty()) {
-                let (removed, root, next) = (list_words(&names.sorted(&leaving)), short(&root.id), next.words(""));
-                let warning = format!("{removed} left the mesh, and can no longer help to open {root}; {next}");
-                env.warn(WarningKind::LostRedundancy, warning);
             }
         }
     }

@@ -32,7 +32,7 @@ use crate::session::env::{Door, Env};
 use crate::session::final_rights::settled_document;
 use crate::session::names::{self, principal_names};
 use crate::session::node_levels::node_levels;
-use crate::session::{author, partial_tenant, tenant_lookup};
+use crate::session::{author, lost_redundancy, partial_tenant, tenant_lookup};
 use crate::text::Render;
 use crate::text::format::{count, list_words};
 use crate::text::natural_order::natural_key;
@@ -132,7 +132,7 @@ pub fn trust_report(env: &Env, name: Option<&str>) -> Result<TrustReport, AdminE
     let read = connect::tenant_document(env, name, NodeSelection::All)?;
     let (document, tenant) = (&read.held.document, read.held.tenant());
     let names = principal_names(env, tenant);
-    crate::root::warn_of_removed_custodians(env, tenant, &names);
+    lost_redundancy::warn_of_removed_custodians(env, tenant, &names);
     Ok(TrustReport::of(document, tenant, &names, env.now()))
 }
 

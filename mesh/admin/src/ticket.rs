@@ -5,6 +5,7 @@ use keymesh_client::tpm;
 use keymesh_wire::body::{CustodyClass, Role, Scope};
 use keymesh_wire::codec;
 use keymesh_wire::envelope::Verified;
+use keymesh_wire::fleet::OwnKeys;
 use keymesh_wire::ids::{KeyringId, Nonce, PrincipalId, TenantId};
 use keymesh_wire::sign::{Identity, Signer};
 use keymesh_wire::suite::Suite;
@@ -14,6 +15,7 @@ use keymesh_wire::tpm::TpmKeys;
 use zeroize::Zeroizing;
 
 use crate::error::{AdminError, ErrorKind};
+use crate::report::roots::hash_of;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::level_gate::ensure_administered;
@@ -107,4 +109,15 @@ pub fn sign(
         }
     }
     Ok((signed, Zeroizing::new(codec::encode(&file))))
+}
+
+/// Maximum size of a join file, in bytes.
+pub const JOIN_FILE_BYTES: usize = 128 * 1024;
+
+/// Returns what a machine needs to create its own keys in a keyring.
+pub fn own_keys(tenant: &PartialState, keyring: KeyringId) -> Result<OwnKeys, AdminError> {
+    let root =
+        tenant.keyrings().get(&keyring).and_then(|known| tenant.roots().get(&known.root)).filter(|root| root.live);
+    let root_public = root.and_then(hash_of).ok_or_else(|| AdminError::no_root(tenant.name()))?;
+    Ok(OwnKeys { keyring, path: keyring_path(tenant, &keyring), root_public })
 }

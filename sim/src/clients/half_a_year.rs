@@ -12,7 +12,6 @@ use keymesh_admin::approval::{self, DecisionRequest, Effect};
 use keymesh_admin::audit::reports::{self, Topic};
 use keymesh_admin::backup::create::NewBackup;
 use keymesh_admin::backup::file::BackupReader;
-use keymesh_admin::backup::snapshot::Source;
 use keymesh_admin::backup::{self, contents};
 use keymesh_admin::mesh::NewMesh;
 use keymesh_admin::report::backup::BackupReport;
@@ -21,6 +20,7 @@ use keymesh_admin::root::change::Selection;
 use keymesh_admin::session::committee::CommitteeText;
 use keymesh_admin::session::generation::Caution;
 use keymesh_admin::session::sealing::{KeyBytes, Material};
+use keymesh_admin::session::snapshot::Source;
 use keymesh_admin::tenant::NewTenant;
 use keymesh_admin::text::period::Period;
 use keymesh_admin::{
@@ -289,7 +289,7 @@ fn replace_nodes(company: &mut Company) -> Kept {
     }
     for name in FIRST.map(name_of) {
         company.agree(operators, "node remove", |env| {
-            let cards = node::remove::named_nodes(env.mesh_document()?, std::slice::from_ref(&name))?;
+            let cards = keymesh_admin::session::lookup::named_nodes(env.mesh_document()?, std::slice::from_ref(&name))?;
             node::remove::remove(env, cards)?.apply(env)
         })?;
     }

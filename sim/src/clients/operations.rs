@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use keymesh_admin::backup::snapshot::Source;
 use keymesh_admin::key::rotate::Which;
 use keymesh_admin::key::{self, KeyVersion};
 use keymesh_admin::machine::revoke;
@@ -11,6 +10,7 @@ use keymesh_admin::report::outcome::Outcome;
 use keymesh_admin::session::clock;
 use keymesh_admin::session::generation::Caution;
 use keymesh_admin::session::sealing::{KeyBytes, Material};
+use keymesh_admin::session::snapshot::Source;
 use keymesh_admin::text::Render as _;
 use keymesh_admin::text::page::PageRequest;
 use keymesh_admin::{AdminError, Env, ErrorKind};

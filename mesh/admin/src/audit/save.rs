@@ -4,10 +4,10 @@ use keymesh_wire::api::Status;
 use serde::Serialize;
 
 use crate::error::{AdminError, ErrorKind};
-use crate::node::remove::named_nodes;
 use crate::session::audit_log::saved::{self, Summary};
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
+use crate::session::lookup::named_nodes;
 use crate::text::Render;
 use crate::text::format::{count, path_text};
 use crate::text::view::View;

@@ -268,7 +268,7 @@ fn planned_restore(
 /// Returns true if a node did not show keys or versions that another one did.
 fn lacks_keys(held: &FetchedDocument, door: &Door) -> bool {
     let mut lacking = held.lacking(door).into_iter().filter_map(|bytes| CheckedStatement::from_bytes(&bytes).ok());
-    held.doors.contains(door) && lacking.any(|one| one.body().is_some_and(super::freshness::adds_version))
+    held.doors.contains(door) && lacking.any(|one| one.body().is_some_and(crate::session::freshness::adds_version))
 }
 
 /// Returns true if enough admins have agreed before that a document continues on these nodes.

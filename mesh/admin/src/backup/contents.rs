@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use data_encoding::HEXLOWER;
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
-use keymesh_mesh::state::{Document, DocumentState, TenantState};
+use keymesh_mesh::state::{Document, DocumentState};
 use keymesh_wire::backup::Record;
 use keymesh_wire::ids::BlobHash;
 
@@ -14,6 +14,7 @@ use crate::error::AdminError;
 use crate::report::backup::{BackedUpDocument, Beginning, Outdated};
 use crate::report::recovery_sets::unrecoverable_roots;
 use crate::session::folding::fold;
+use crate::session::snapshot::needed_ciphertexts;
 
 /// An object in a backup, after everything in it was checked.
 pub enum Item<'i> {
@@ -68,13 +69,6 @@ pub fn documents(
         documents.push(BackedUpDocument { outdated, ..describe(&document, needed - missing.len(), &missing, is_same) });
     }
     Ok(documents)
-}
-
-/// Returns the ciphertexts that a backup of a document contains. They belong to keys and keyrings, including keys whose destruction
-/// still waits, and the copies of headers.
-pub(crate) fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
-    let of_tenant = |tenant: &TenantState| tenant.wanted_blobs().into_iter().chain(tenant.revocable_blobs());
-    document.tenant().into_iter().flat_map(of_tenant).collect()
 }
 
 /// Describes a document in a backup.

@@ -11,14 +11,14 @@ use keymesh_wire::sealing::SealingPublic;
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
-use crate::backup::contents::{describe, needed_ciphertexts};
+use crate::backup::contents::describe;
 use crate::backup::file::{BackupWriter, Recipient};
 use crate::backup::last_backups::{LastBackups, Tenants};
-use crate::backup::snapshot::{Snapshot, Source};
 use crate::error::AdminError;
 use crate::report::backup::{BackedUpDocument, BackupReport, Beginning, MissingCause};
 use crate::session::env::{Door, Env};
 use crate::session::holder_exchange::read_card;
+use crate::session::snapshot::{Snapshot, Source, needed_ciphertexts};
 use crate::session::tenant_lookup;
 use crate::text::format::count;
 use crate::warning::WarningKind;

@@ -19,13 +19,11 @@ use keymesh_wire::ids::{BlobHash, NodeId, StatementId, TenantId, VersionId};
 use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::WallTime;
 
-use super::contents::{self, describe, needed_ciphertexts};
+use super::contents::{self, describe};
 use super::create::{ensure_new, recipients};
 use super::file::{BackupReader, BackupWriter, Recipient};
-use super::freshness::adds_version;
 use super::history::{Folded, History};
 use super::segments::{Objects, SegmentReader};
-use super::snapshot;
 use super::union::Union;
 use super::{audit_records, cutoff, destinations, previous_nodes};
 use crate::error::{AdminError, ErrorKind};
@@ -34,6 +32,9 @@ use crate::report::merged::{CheckedMerge, MergeReport, SourceReport};
 use crate::report::old_versions::root_of;
 use crate::session::change_set::name_of;
 use crate::session::env::Env;
+use crate::session::freshness::adds_version;
+use crate::session::snapshot;
+use crate::session::snapshot::needed_ciphertexts;
 use crate::text::format::{count, path_text};
 
 /// Maximum number of damaged objects and gaps that are named for one source.

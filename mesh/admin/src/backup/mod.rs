@@ -1,5 +1,5 @@
-//! Backups: the file with its encryption ([`file`]), the documents as nodes have them ([`snapshot`]), the tenants that should
-//! be in it ([`last_backups`]), and the check of everything in a backup ([`contents`]).
+//! Backups: the file with its encryption ([`file`]), the tenants that should be in it ([`last_backups`]), and the check
+//! of everything in a backup ([`contents`]).
 //!
 //! Continuous backups are merged into such a file: [`segments`] reads them, [`union`] collects the objects of all sources, and
 //! `history` folds these. The other modules are operations.
@@ -12,7 +12,6 @@ mod cutoff;
 #[doc(hidden)]
 pub mod destinations;
 pub mod file;
-pub(crate) mod freshness;
 mod history;
 pub(crate) mod last_backups;
 mod lessees;
@@ -25,7 +24,6 @@ pub mod require;
 pub mod restore;
 pub mod resubmit;
 pub mod segments;
-pub mod snapshot;
 pub mod test;
 pub mod union;
 pub mod verify;

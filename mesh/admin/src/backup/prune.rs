@@ -14,7 +14,6 @@ use keymesh_wire::ids::{BlobHash, NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
 
-use super::freshness::adds_version;
 use super::history::History;
 use super::merge::{Choices, Gathered, kept_ciphertexts, most_faults};
 use super::reaches::CLOCKS;
@@ -24,6 +23,7 @@ use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::merged::{PruneReport, RunFate, RunReport};
 use crate::session::env::Env;
+use crate::session::freshness::adds_version;
 use crate::text::format::{count, printable};
 use crate::text::names::key_path;
 

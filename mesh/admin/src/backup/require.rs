@@ -1,28 +1,24 @@
 //! Names the continuous backup that new keys wait for, or lets them wait for none.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::words::{PRICE_OF_NO_BACKUP, required_backup};
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::body::{BackupRequirement, Body};
-use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::time::Millis;
 use keymesh_wire::time::WallTime;
 use serde_json::json;
 
-use super::create::recipients;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::report::recovery_sets::unrecoverable_roots;
-use crate::report::status::conditions::observations;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
-use crate::session::node_reports::query_nodes;
+use crate::session::holder_exchange::backup_requirement;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::session::{clock, level_gate};
 use crate::text::time::moment;
@@ -89,26 +85,6 @@ fn proposed_end(document: &Document, lasts: Millis, now: WallTime) -> Option<Wal
     })
 }
 
-/// Returns the backup that the custodians of a root write to one of these cards, in the order of the cards. Operators choose the
-/// recipients, so only those count whose cards the admin has.
-pub(crate) fn written(env: &Env, tenant: &TenantState, root: &Root, cards: &[PathBuf]) -> Option<BackupRequirement> {
-    let seen = observations(&query_nodes(env).ok()?.1);
-    let writes = |node: &NodeId, recipient: &BlobHash| {
-        seen.backups.get(node).into_iter().flatten().any(|one| one.recipients.iter().any(|all| all.contains(recipient)))
-    };
-    let mut committees = Vec::from_iter((0u8..).zip(&root.committees).map(|(place, one)| (place, &one.spec)));
-    committees.retain(|(_, spec)| spec.quorum().to_open() >= 2);
-    committees.sort_by_key(|(_, spec)| {
-        !spec.members.iter().all(|node| tenant.nodes.get(node).is_some_and(|placed| placed.own))
-    });
-    cards.iter().find_map(|card| {
-        committees.iter().find_map(|(place, spec)| {
-            let required = of_card(card, *place).ok()?;
-            spec.members.iter().any(|node| writes(node, &required.recipient)).then_some(required)
-        })
-    })
-}
-
 /// Returns the requirement, if machines could meet it.
 fn requirement(tenant: &TenantState, card: &Path, committee: Option<u8>) -> Result<BackupRequirement, AdminError> {
     let root = tenant
@@ -132,14 +108,5 @@ fn requirement(tenant: &TenantState, card: &Path, committee: Option<u8>) -> Resu
             root.warning()
         )));
     }
-    of_card(card, place)
-}
-
-fn of_card(card: &Path, place: u8) -> Result<BackupRequirement, AdminError> {
-    let recipient = recipients(&[card.to_owned()])?.remove(0);
-    let hybrid = recipient.hybrid.ok_or_else(|| {
-        AdminError::usage(format!("{} is the card of an earlier version", card.display()))
-            .hint("its holder runs `keymesh holder upgrade`")
-    })?;
-    Ok(BackupRequirement::new(place, &recipient.name, (&recipient.key, &hybrid)))
+    backup_requirement(card, place)
 }

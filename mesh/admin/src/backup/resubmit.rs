@@ -14,7 +14,6 @@ use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, StatementId};
 use keymesh_wire::printable::shell_word;
 
 use crate::backup::activate::WaitingTenants;
-use crate::backup::snapshot::Source;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::proposal::summary::describe;
@@ -26,6 +25,7 @@ use crate::session::denial_journal::replay::{self, Step};
 use crate::session::denial_journal::{self, Decision, Journal, rules};
 use crate::session::env::Env;
 use crate::session::places::{Place, Places};
+use crate::session::snapshot::Source;
 use crate::session::{abandoned_restores, partial_tenant};
 use crate::text::names::{Names, key_path};
 use crate::text::words::subject_words;

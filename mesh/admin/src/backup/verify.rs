@@ -10,13 +10,13 @@ use keymesh_wire::ids::{DocumentId, StatementId, TenantId};
 
 use crate::backup::contents::{self, Item};
 use crate::backup::file::BackupReader;
-use crate::backup::freshness;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::backup::{BackedUpDocument, BackupReport};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
+use crate::session::freshness;
 
 /// Opens a backup completely. If it is complete, the plan records that.
 pub fn verify(env: &Env, file: &Path, secret: &HolderSecret) -> Result<Plan<BackupReport>, AdminError> {

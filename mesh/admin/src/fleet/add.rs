@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::definition::{FleetOptions, InForce, InheritAfter};
 use super::join_file::{JoinFile, NO_NEW_DISKS};
-use super::{Template, name_in, permit, proposed, rule};
+use super::{Template, permit, rule};
 use crate::error::{AdminError, ErrorKind};
 use crate::keyring::defaults;
 use crate::plan::{Draft, Plan};
@@ -22,6 +22,8 @@ use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::final_rights::settled_document;
+use crate::session::fleets::name_in;
+use crate::session::fleets::proposed;
 use crate::session::names;
 use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::session::partial_tenant::{PartialTenant, excerpts};

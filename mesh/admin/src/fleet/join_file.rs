@@ -17,13 +17,13 @@ use serde_json::Value;
 use super::permit;
 use super::user_data::{Template, advice, existing};
 use crate::error::AdminError;
-use crate::machine::add::{JOIN_FILE_BYTES, own_keys};
 use crate::session::change_set::BaseState as _;
 use crate::session::env::Env;
 use crate::session::partial_tenant::excerpts;
 use crate::text::Render;
 use crate::text::format::path_text;
 use crate::text::view::View;
+use crate::ticket::{JOIN_FILE_BYTES, own_keys};
 use crate::warning::WarningKind;
 use crate::{agent, generated};
 

@@ -1,13 +1,12 @@
 //! The permit that gives the machines of a fleet their keys.
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_advisor::policy::NamedValues;
+use keymesh_advisor::policy::{NamedValues, permits};
 use keymesh_mesh::state::authority::Rule;
 use keymesh_wire::body::{NewFleet, Scope, fleet_of_launcher};
 
 use super::definition::{FleetOptions, InForce};
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::permits;
 use crate::policy::extend;
 use crate::policy::owners::{self, OwnersPermit};
 use crate::session::env::Env;

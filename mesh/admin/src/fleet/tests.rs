@@ -20,10 +20,10 @@ use keymesh_wire::time::{Millis, WallTime};
 
 use super::definition::InForce;
 use super::*;
-use crate::backup::freshness;
 use crate::fleet::test_fleet::{ROLE, TestFleet, day, issuer, member};
 use crate::report::backup::Outdated;
 use crate::session::equal_proposal;
+use crate::session::freshness;
 use crate::text::Render;
 use crate::text::format::to_json;
 use crate::text::view::{Detail, View};

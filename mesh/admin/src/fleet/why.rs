@@ -12,13 +12,13 @@ use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::machine::why::{PERIOD, remedy};
 use crate::report::fleets::FleetReport;
 use crate::session::audit_log::{gather, placed_doors};
 use crate::session::clock;
 use crate::session::env::Env;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::excerpts;
+use crate::session::refusals::{PERIOD, remedy};
 use crate::session::sealing::ensure_not_lost;
 use crate::text::Render;
 use crate::text::format::{abridged, count, list_words, printable};

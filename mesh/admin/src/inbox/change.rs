@@ -185,12 +185,12 @@ mod tests {
     use super::super::approve::{Choice, named};
     use super::*;
     use crate::fleet::test_fleet::{issuer, web};
-    use crate::machine::permits::Permit;
     use crate::session::connect::FetchedDocument;
     use crate::session::places::Place;
     use crate::session::subject::Spelling;
     use crate::testing::document::{TestDocument, key_of, person};
     use crate::text::names::Names;
+    use keymesh_advisor::policy::permits::Permit;
 
     fn inbox_of_bob(tenant: TestDocument, mesh: &TestDocument) -> Inbox {
         let names = Names::of_admins(&tenant.state().admins);

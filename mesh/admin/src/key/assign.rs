@@ -12,13 +12,13 @@ use keymesh_wire::ids::{KeyId, KeyringId};
 use serde_json::json;
 
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::add::lookup;
 use crate::plan::{Draft, Plan};
 use crate::policy::owners::{self, OwnersPermit};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
+use crate::session::lookup;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::text::names::{key_path, keyring_path};
 use crate::text::words::state_word;

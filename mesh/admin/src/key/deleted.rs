@@ -209,7 +209,7 @@ mod tests {
         let third = store(&mut tenant, "last", &[]);
         let mut after_reuse = |key| {
             tenant.decide(&tenant.state().renaming(Renaming { object: Named::Key(key), name: "disk".into() }));
-            crate::key::old_names::for_return(&tenant.document(), &first)
+            crate::session::old_names::for_return(&tenant.document(), &first)
         };
         assert_eq!(after_reuse(second), None, "the client deleted that one, too");
         assert_eq!(after_reuse(third), Some(format!("restored-{}", &first.to_string()["key_".len()..][..8])));

@@ -9,10 +9,10 @@ use keymesh_mesh::state::tenant::{Key, KeyVersion};
 use keymesh_wire::gateway::{INDEX_KEY, index_version};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, VersionId};
 
-use crate::backup::snapshot::Source;
 use crate::error::AdminError;
 use crate::session::connect::FetchedDocument;
 use crate::session::env::Env;
+use crate::session::snapshot::Source;
 use crate::text::format::abridged;
 use crate::text::names::key_path;
 

@@ -10,9 +10,9 @@ use keymesh_wire::body::{Body, NewNamespace};
 use keymesh_wire::ids::{KeyringId, NamespaceId};
 
 use crate::error::{AdminError, ErrorKind};
-use crate::fleet;
 use crate::session::change_set::ChangeSet;
 use crate::session::env::Env;
+use crate::session::fleets;
 use crate::session::names;
 use crate::session::partial_tenant::PartialTenant;
 
@@ -78,7 +78,7 @@ fn lacks_all_but_fleets(env: &Env, tenant: &PartialState) -> Result<bool, AdminE
     if !names::keyring(tenant, KEYRING).is_err_and(|error| error.kind == ErrorKind::NotFound) {
         return Ok(false);
     }
-    let of_fleets = fleet::keyrings(env)?;
+    let of_fleets = fleets::keyrings(env)?;
     Ok(tenant.keyrings().keys().all(|keyring| of_fleets.contains(keyring)))
 }
 

@@ -15,7 +15,6 @@ use keymesh_wire::limits::LIFT_TARGETS;
 use serde_json::json;
 
 use crate::error::AdminError;
-use crate::key::old_names;
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::session::author;
@@ -23,6 +22,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::connect::{FetchedTenant, NodeSelection};
 use crate::session::env::Env;
 use crate::session::final_rights::settled_document;
+use crate::session::old_names;
 use crate::text::format::{abridged, count, printable};
 use crate::text::names::key_path;
 

@@ -5,7 +5,6 @@
 
 mod access;
 mod join_file;
-pub(crate) mod lookup;
 mod replacement;
 mod retry;
 mod rights;
@@ -23,7 +22,6 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-pub use self::join_file::{MAX_BYTES as JOIN_FILE_BYTES, own_keys};
 pub use self::replacement::OldAgent;
 use self::replacement::{Replacement, enrolled_agents};
 use self::retry::repeated;
@@ -39,7 +37,7 @@ use crate::session::env::Env;
 use crate::session::generation::Caution;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::session::sealing::{KeyBytes, Material};
-use crate::session::{names, subject};
+use crate::session::{lookup, names, subject};
 use crate::text::names::key_path;
 use crate::text::words::machine;
 use crate::{impact, key};

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
 use keymesh_entries::excerpts::machines::NameQuery;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
@@ -26,7 +27,6 @@ use keymesh_wire::time::Millis;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::permits;
 use crate::disk;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
@@ -36,6 +36,7 @@ use crate::session::change_set::{BaseState, ChangeSet, SubmitReport};
 use crate::session::clock;
 use crate::session::connect::{self, FetchedTenant, NodeSelection};
 use crate::session::env::Env;
+use crate::session::fleets;
 use crate::session::names::principal_names;
 use crate::session::partial_tenant::{self, PartialTenant, excerpts};
 use crate::session::right::Right;
@@ -234,7 +235,7 @@ pub fn instance(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, Ad
 
 /// Revokes all machines of a fleet, including ended and future ones.
 pub fn fleet(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, AdminError> {
-    let name = fleet::name_in(text);
+    let name = fleets::name_in(text);
     excerpts::edit(env, NodeSelection::All, |mut part| {
         if !fleet::is_proposed(&mut part, &name)? {
             fleet::find(env, &mut part, &name)?;
@@ -267,7 +268,7 @@ pub fn agent(env: &Env, text: &str, reason: &str) -> Result<Plan<Revoked>, Admin
 pub fn added_machines(env: &Env, part: &PartialTenant, text: &str) -> Vec<String> {
     let others = excerpts::read(env, None, |mut part| {
         let mut machines = part.machine_names(&NameQuery { named: subject::normalised(text), revoked: false })?.owners;
-        machines.extend(permits::proposed_machines(&part.undecided()?));
+        machines.extend(part.undecided()?.proposed_machines());
         Ok(machines)
     });
     permits::machines(part.tenant()).chain(others.unwrap_or_default()).collect()

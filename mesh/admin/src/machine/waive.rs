@@ -7,14 +7,13 @@ use keymesh_wire::body::{Body, ProofWaiver, Subject, fleet_of_launcher};
 use keymesh_wire::time::Millis;
 use serde_json::json;
 
-use super::add::lookup;
 use crate::error::AdminError;
 use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
-use crate::session::{clock, level_gate};
+use crate::session::{clock, level_gate, lookup};
 use crate::text::time::moment;
 
 /// Proposes a waiver for a machine, or for `fleet:NAME`, that `lasts` this long. Without a time, ends it, which one admin can do.

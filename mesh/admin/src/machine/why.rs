@@ -9,20 +9,19 @@ use std::collections::BTreeSet;
 use keymesh_advisor::conditions::Condition;
 use keymesh_advisor::conditions::list::UNFORMATTED_DISKS;
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::body::Ending;
 use keymesh_wire::ids::{KeyId, NodeId, VersionId};
 use keymesh_wire::reason::Reason;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use self::obstacle::Obstacle;
-pub(crate) use self::obstacle::remedy;
 use self::pending::PendingChange;
 use self::service::{Outage, Service};
-use super::permits;
 use crate::error::AdminError;
 use crate::fleet::why::{Refusal, is_for_revocation, unresolved};
 use crate::policy::explain::{self, AccessExplanation, NoRefusal};
@@ -34,6 +33,7 @@ use crate::session::names::{self, principal_names};
 use crate::session::node_reports::query_nodes;
 use crate::session::partial_tenant::excerpts::Undecided;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
+use crate::session::refusals::PERIOD;
 use crate::session::subject::{self, Spelling};
 use crate::text::Render;
 use crate::text::format::{list_words, printable};
@@ -42,9 +42,6 @@ use crate::text::names::key_path;
 use crate::text::one_of::OneOf;
 use crate::text::view::View;
 use crate::{disk, lift};
-
-/// The time for which refusals are searched.
-pub(crate) const PERIOD: Millis = Millis::seconds(86_400);
 
 /// The result of `keymesh why`.
 #[derive(Debug, Serialize)]
@@ -305,7 +302,7 @@ fn find(
     let MachineNames { enrolled, revoked, owners, .. } =
         part.machine_names(&NameQuery { named: named.clone(), revoked: false })?;
     let refused = refusals.iter().filter_map(|record| record.instance.clone());
-    let added = permits::machines(part.tenant()).chain(permits::proposed_machines(undecided));
+    let added = permits::machines(part.tenant()).chain(undecided.proposed_machines());
     let known = enrolled.into_iter().chain(refused).chain(revoked).chain(owners).chain(added);
     let mut found = subject::among(known, text, Spelling::Start)?;
     let full = names::instance(text);

@@ -19,7 +19,7 @@ use crate::report::{fault_tolerance, trust_report};
 use crate::session::change_set::{BaseState as _, ChangeSet, SubmitReport};
 use crate::session::connect::{self, FetchedDocument};
 use crate::session::env::Env;
-use crate::session::names::{self, principal_names};
+use crate::session::names::principal_names;
 use crate::session::node_reports::query_nodes;
 use crate::session::tenant_lookup::{OwnTenant, own_tenants};
 use crate::session::{lost_redundancy, presence};
@@ -100,20 +100,6 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
             _ => outcome.facts(RemovedNodes { removed }),
         })
     }))
-}
-
-/// Finds nodes by name or id, including removed ones whose names no other node has.
-pub fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, AdminError> {
-    let mut all = held.mesh().with_former_nodes();
-    for (card, _) in held.document.removed_nodes() {
-        if all.nodes.values().all(|known| known.name != card.name) {
-            all.nodes.insert(card.node, card);
-        }
-    }
-    // The error lists the admitted nodes, which must not include the removed ones.
-    let is_unknown = |text: &&String| names::node(&all, text).is_err() && !text.contains(',');
-    nodes.iter().filter(is_unknown).try_for_each(|text| names::node(held.mesh(), text).map(drop))?;
-    Ok(names::nodes(&all, nodes)?.into_iter().cloned().collect())
 }
 
 /// Gives an approver the refusals and warnings of [`remove`] for these proposals. The nodes may have become necessary since they

@@ -1,13 +1,14 @@
 //! Adds permits to a policy, without losing or reviving the permits of parallel commands.
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
+use keymesh_advisor::policy::permits::has_line;
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, NewPolicy, Scope};
 
 use crate::change::comparable;
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::permits::{self, has_line};
 use crate::session::change_set::BaseState;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{self, Undecided};

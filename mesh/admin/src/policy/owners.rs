@@ -3,20 +3,21 @@
 use std::sync::Arc;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
+use keymesh_advisor::policy::permits::FOR_OWNERS;
 use keymesh_advisor::policy::review::other_facts;
 use keymesh_advisor::words;
 use keymesh_mesh::policy::facts::OWNS;
 use keymesh_mesh::policy::{PolicyRequest, evaluate};
 use keymesh_mesh::state::authority::Rule;
 use keymesh_mesh::state::{DocumentState, TenantState};
-use keymesh_wire::body::{InstanceFacts, NewPolicy, Scope};
+use keymesh_wire::body::{Body, InstanceFacts, NewPolicy, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId};
 
 use super::evaluation_context::EvaluationContext;
 use super::extend;
 use super::test::{APPROVALS, made_up_key};
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::permits::{self, FOR_OWNERS};
 use crate::session::env::Env;
 use crate::session::partial_tenant::PartialTenant;
 use crate::text::format::list_words;
@@ -119,4 +120,20 @@ pub(super) fn if_assigned(
         None => (format!("{owner} owns the key"), Some(assign)),
     };
     helps?.then(|| (why, lend.into_iter().chain(assign).collect()))
+}
+
+/// Returns the path of the scope to whose policy a proposal adds the permit for owners, if it changes nothing else.
+pub(crate) fn permits_owners(body: &Body, tenant: &PartialState) -> Option<String> {
+    let Body::SetPolicy(new) = body else { return None };
+    let added = permits::added_text(in_force(tenant, &new.scope)?, &new.text)?;
+    (added == permits::FOR_OWNERS).then(|| scope_path(tenant, &new.scope))
+}
+
+/// Returns the text of a scope's policy, unless it has several.
+pub(crate) fn in_force<'t>(tenant: &'t PartialState, scope: &Scope) -> Option<&'t str> {
+    match permits::final_policies(tenant, scope)[..] {
+        [] => Some(""),
+        [text] => Some(text),
+        _ => None,
+    }
 }

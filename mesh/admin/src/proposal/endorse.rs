@@ -9,7 +9,7 @@ use keymesh_advisor::trust_basis::trust_bases;
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
-use keymesh_wire::body::{Body, EvidenceKind};
+use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId, TenantId};
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
@@ -30,6 +30,7 @@ use crate::session::connect::NodeSelection;
 use crate::session::denial_journal::replay;
 use crate::session::env::Env;
 use crate::session::names::{self, is_called, principal_names};
+use crate::session::outdated_proposal::refusal;
 use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Places;
 use crate::session::{abandoned_restores, generation, level_gate};
@@ -284,44 +285,6 @@ fn why_refused(document: &Document, id: &StatementId, now: WallTime) -> Option<O
         (Fate::Lacks { .. }, lift) if is_too_late(document, lift, now) => Some(Outdated::TooLate),
         (fate, _) => fate.outdated(),
     }
-}
-
-/// Returns the error for an outdated proposal. Its author may have another default tenant.
-pub(crate) fn refusal(proposal: &CheckedStatement, outdated: Outdated, tenant: Option<&String>) -> AdminError {
-    let option = tenant.map(|name| format!(" --tenant {name}")).unwrap_or_default();
-    let (id, body) = (short(&proposal.id()), proposal.body());
-    let what = format!("{id} was not endorsed: it {outdated}");
-    let again = match body {
-        _ if matches!(outdated, Outdated::Fulfilled { .. } | Outdated::NoClient | Outdated::TooLate) => String::new(),
-        body => format!(
-            ", and repeats {} if that is still wanted",
-            body.and_then(command_of).map_or("its command".to_owned(), |words| format!("`keymesh {words}{option}`"))
-        ),
-    };
-    AdminError::new(ErrorKind::Overtaken, what).hint(format!("its author runs `keymesh pending withdraw {id}`{again}"))
-}
-
-/// Returns the command that makes a proposal, unless several commands can.
-fn command_of(proposal: &Body) -> Option<&'static str> {
-    Some(match proposal {
-        Body::ProposeChange(change) => change.file.map(|_| "apply")?,
-        Body::SetFleet(_) | Body::SetInheritance(_) => "fleet add",
-        Body::SetQuota(_) => "namespace quota",
-        Body::SetOwner(_) => "key assign",
-        Body::LendKey(_) => "key lend",
-        Body::WaiveProof(_) => "machine waive-proof",
-        Body::AddClient(_) => "client add",
-        Body::Grant(_) | Body::Delegate(_) | Body::AssignRoles(_) => "role grant",
-        Body::TrustEvidence(root) if root.kind == EvidenceKind::OidcToken => "issuer trust",
-        Body::TrustEvidence(_) => "evidence trust",
-        Body::ReshareRoot(_) => "root reshare",
-        Body::ReplaceRoot(_) | Body::RetireRoot(_) => "root replace",
-        Body::EndVersion(end) if end.is_unused => "root replace",
-        Body::Resume(_) => "halt lift",
-        Body::RequireBackup(_) => "backup require",
-        Body::WaiveBackup(_) => "backup waive",
-        _ => return None,
-    })
 }
 
 /// Leaves out the steps of changes that the user has endorsed, or names, too. A script may endorse all entries of `pending --json`.

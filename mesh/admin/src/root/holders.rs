@@ -9,22 +9,24 @@ use keymesh_custody::epochs::holder::public_key;
 use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_mesh::recovery::card_fingerprints;
 use keymesh_mesh::state::TenantState;
-use keymesh_wire::body::{Body, Holder, HolderSet};
-use keymesh_wire::ids::{RootId, StatementId};
+use keymesh_mesh::state::tenant::Root;
+use keymesh_wire::body::{BackupRequirement, Body, Holder, HolderSet};
+use keymesh_wire::ids::{BlobHash, NodeId, RootId, StatementId};
 use keymesh_wire::limits;
 use serde_json::json;
 
-use crate::backup::require;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::post_quantum::NEW_CARDS;
+use crate::report::status::conditions::observations;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
+use crate::session::holder_exchange::backup_requirement;
 use crate::session::holder_exchange::read_card;
 use crate::session::names::{self, principal_names};
-use crate::session::places::Places;
+use crate::session::node_reports::query_nodes;
 use crate::session::root_lookup;
 use crate::text::format::list_words;
 use crate::text::words::holder_names;
@@ -56,7 +58,7 @@ pub fn propose(env: &Env, cards: &[PathBuf], threshold: u8, root: Option<&str>) 
     }
     ensure_hybrid(tenant, &holders)?;
     let lacks_backup = tenant.needs_backups() && tenant.required_backup.is_none();
-    let required = lacks_backup.then(|| require::written(env, tenant, root, &with_neighbours(cards))).flatten();
+    let required = lacks_backup.then(|| backup_to_require(env, tenant, root, &with_neighbours(cards))).flatten();
     let without_cards = holders.iter().map(|holder| Holder { card: None, ..holder.clone() }).collect();
     let mut set = HolderSet { root: root.id, threshold, holders: without_cards };
     // Holders from before an upgrade stay the same set.
@@ -120,16 +122,6 @@ fn with_neighbours(cards: &[PathBuf]) -> Vec<PathBuf> {
         cards
     };
     [by_name(cards.to_vec()), by_name(others.collect())].concat()
-}
-
-/// Returns the sets of holders among the proposals with these ids, or starts of ids.
-pub fn proposed(env: &Env, proposals: &[String]) -> Result<Vec<HolderSet>, AdminError> {
-    let places = Places::read(env)?;
-    let named = crate::proposal::targets(&places, proposals, &env.signer()?.principal())?;
-    let body = |id| places.read.iter().find_map(|place| place.held.document.graph().get(id)?.body());
-    let sets =
-        named.iter().filter_map(|id| if let Body::NameHolders(set) = body(id)? { Some(set.clone()) } else { None });
-    Ok(sets.collect())
 }
 
 /// Checks that the holder at this place of a set has the keys of a card. `answer` is the card's file or its fingerprint.
@@ -199,6 +191,26 @@ fn named(sent: SentReport, set: StatementId, root: RootId, threshold: u8, holder
     let next = "Once this is in effect, the custodians deal them shares. Then test whether they can use these: keymesh root drill";
     let facts = json!({"set": set, "root": root, "threshold": threshold, "holders": holders});
     ChangeOutcome::new(sent, what).line(next).facts(facts)
+}
+
+/// Returns the backup that the custodians of a root write to one of these cards, in the order of the cards. Operators choose the
+/// recipients, so only those count whose cards the admin has.
+fn backup_to_require(env: &Env, tenant: &TenantState, root: &Root, cards: &[PathBuf]) -> Option<BackupRequirement> {
+    let seen = observations(&query_nodes(env).ok()?.1);
+    let writes = |node: &NodeId, recipient: &BlobHash| {
+        seen.backups.get(node).into_iter().flatten().any(|one| one.recipients.iter().any(|all| all.contains(recipient)))
+    };
+    let mut committees = Vec::from_iter((0u8..).zip(&root.committees).map(|(place, one)| (place, &one.spec)));
+    committees.retain(|(_, spec)| spec.quorum().to_open() >= 2);
+    committees.sort_by_key(|(_, spec)| {
+        !spec.members.iter().all(|node| tenant.nodes.get(node).is_some_and(|placed| placed.own))
+    });
+    cards.iter().find_map(|card| {
+        committees.iter().find_map(|(place, spec)| {
+            let required = backup_requirement(card, *place).ok()?;
+            spec.members.iter().any(|node| writes(node, &required.recipient)).then_some(required)
+        })
+    })
 }
 
 #[cfg(test)]

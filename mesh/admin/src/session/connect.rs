@@ -661,4 +661,4 @@ pub fn unreached(errors: &[(Door, ClientError)]) -> BTreeMap<String, String> {
 }
 
 #[cfg(test)]
-mod dishonest_nodes;
+mod tests;

@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::holder::HolderCard;
 use keymesh_mesh::recovery::{HolderAnswer, HolderRequest, HolderTask, VerifiedCall};
+use keymesh_wire::body::BackupRequirement;
 use keymesh_wire::carried::CarriedText;
 use keymesh_wire::codec::base64_list;
+use keymesh_wire::sealing::SealingPublic;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -97,4 +99,16 @@ pub(crate) fn other_task(path: &Path, expected: &str) -> AdminError {
 pub fn invalid(path: &Path, error: &impl std::fmt::Display) -> AdminError {
     let expected = "a valid request to recovery holders";
     AdminError::content(path, expected, format!("{error}; let the admin create a new one"))
+}
+
+/// Returns the requirement that the committee with this index writes backups to the holder of a card.
+pub(crate) fn backup_requirement(path: &Path, place: u8) -> Result<BackupRequirement, AdminError> {
+    let card = read_card(path)?;
+    let key = SealingPublic::from_bytes(card.sealing)
+        .map_err(|error| AdminError::content(path, "the card of a recovery holder", error))?;
+    let hybrid = card.hybrid.ok_or_else(|| {
+        AdminError::usage(format!("{} is the card of an earlier version", path.display()))
+            .hint("its holder runs `keymesh holder upgrade`")
+    })?;
+    Ok(BackupRequirement::new(place, &card.name, (&key, &hybrid)))
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::situation::losses::{Loss, Row, Survives};
-use keymesh_advisor::situation::{Basis, Observations, Situation, Surroundings};
-use keymesh_mesh::state::DocumentState;
+use keymesh_advisor::situation::{Basis, Goal, Observations, Situation, Surroundings};
+use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, TenantId};
 
@@ -17,7 +17,9 @@ use crate::error::AdminError;
 use crate::report::pending::PendingProposal;
 use crate::report::status::NodeReport;
 use crate::report::status::conditions::{observations, surroundings};
-use crate::text::format::{abridged, printable};
+use crate::text::format::{abridged, list_words, printable};
+use crate::text::ids::short;
+use crate::text::names::Names;
 use crate::warning::WarningKind;
 
 /// Warns of the rows that these proposals would lose.
@@ -109,5 +111,22 @@ fn warn_of_unchecked_tenants(env: &Env, nodes: &[NodeReport], checked: &BTreeSet
              one that you may read, add --tenant NAME; ask the admins of the others"
         );
         env.warn(WarningKind::LostRedundancy, printable(&warning));
+    }
+}
+
+/// Says what to do about custodians that operators have removed from the mesh.
+pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
+    let situation = Situation::of_document(tenant, names, |_| false);
+    for root in tenant.kept_roots() {
+        for (place, committee) in root.committees.iter().enumerate() {
+            let mut leaving = BTreeSet::from_iter(committee.spec.members.iter().copied());
+            leaving.retain(|node| names.is_removed(node) && !tenant.lost.contains(node));
+            let next = situation.next(Goal::Replace { root: root.id, place, leaving: &leaving });
+            if let Some(next) = next.filter(|_| !leaving.is_empty()) {
+                let (removed, root, next) = (list_words(&names.sorted(&leaving)), short(&root.id), next.words(""));
+                let warning = format!("{removed} left the mesh, and can no longer help to open {root}; {next}");
+                env.warn(WarningKind::LostRedundancy, warning);
+            }
+        }
     }
 }

@@ -15,13 +15,13 @@ use keymesh_wire::ids::{BlobHash, KeyringId, RootId};
 use keymesh_wire::label::CapsulePurpose;
 use serde::Serialize;
 
-use crate::backup::snapshot::Source;
 use crate::error::AdminError;
 use crate::report::roots::hash_of;
 use crate::session::change_set::BaseState as _;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::sealing;
+use crate::session::snapshot::Source;
 use crate::text::Render;
 use crate::text::format::{count, path_text, printable};
 use crate::text::names::{key_path, keyring_path};

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::fleets::root_kind;
+use keymesh_advisor::policy::permits;
 use keymesh_advisor::policy::weakens;
 use keymesh_mesh::evidence::{describe, is_needed};
 use keymesh_mesh::policy::Policy;
@@ -19,7 +20,6 @@ use super::read::Wanted;
 use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, contains};
 use crate::error::ErrorKind;
 use crate::evidence::hex;
-use crate::machine::permits;
 use crate::text::format::{count, list_words};
 use crate::text::names::keyring_path;
 use crate::text::time::{exact_span, moment};

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use keymesh_advisor::policy::permits::FOR_OWNERS;
 use keymesh_client::platform::System;
 use keymesh_wire::body::{
     Body, ClientOperation, ClientProtocol, EvidenceKind, EvidenceRoot, NewPolicy, NewRoles, Role, RoleRevocation, Scope,
@@ -13,7 +14,6 @@ use super::setup::Present;
 use super::*;
 use crate::error::ErrorKind;
 use crate::fleet::test_fleet::issuer;
-use crate::machine::permits::FOR_OWNERS;
 use crate::report::outcome::{SentStatement, StatementStatus};
 use crate::session::connect::{FetchedDocument, FetchedTenant};
 use crate::session::context::Context;

@@ -11,7 +11,7 @@ use keymesh_admin::text::Render;
 use keymesh_admin::text::format::printable;
 use keymesh_admin::text::format::{count, to_json};
 use keymesh_admin::text::view::Detail;
-use keymesh_admin::{Consequences, Plan, Procedure};
+use keymesh_admin::{Consequences, Plan, Procedure, proposal};
 use keymesh_client::passphrase_input::is_interactive;
 
 use crate::output::Output;
@@ -118,7 +118,7 @@ impl Consent {
         if !self.is_asked(env) {
             return Ok(());
         }
-        for set in holders::proposed(env, proposals)? {
+        for set in proposal::holder_sets(env, proposals)? {
             for (place, holder) in set.holders.iter().enumerate() {
                 let question =
                     format!("Enter the card's file or the fingerprint that {} gave you personally:", holder.name);

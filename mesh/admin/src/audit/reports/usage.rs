@@ -17,12 +17,12 @@ use serde::Serialize;
 
 use self::holdings::Holdings;
 use super::request_log::{Request, RequestFilter, RequestLog};
-use crate::backup::snapshot::{DocumentReader, Snapshot, Source};
 use crate::error::{AdminError, ErrorKind};
 use crate::session::audit_log::{gather_as, placed_doors_in};
 use crate::session::author::with_departed;
 use crate::session::clock;
 use crate::session::env::{Door, Env};
+use crate::session::snapshot::{DocumentReader, Snapshot, Source};
 use crate::session::tenant_lookup;
 use crate::text::Render;
 use crate::text::format::{printable, size};

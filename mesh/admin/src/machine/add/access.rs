@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::draft::Draft;
+use keymesh_advisor::policy::permits;
+use keymesh_advisor::policy::permits::{FOR_OWNERS, Permit};
 use keymesh_mesh::policy::Policy;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{KeyState, NewPolicy, Owner, OwnerChange, Scope};
@@ -11,7 +13,6 @@ use keymesh_wire::ids::KeyId;
 
 use super::rights::Needs;
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::permits::{self, FOR_OWNERS, Permit};
 use crate::policy::evaluation_context::EvaluationContext;
 use crate::policy::extend::AFTER_THE_BLOCK;
 use crate::policy::prospect::{Candidate, Prospect};

@@ -14,14 +14,11 @@ use super::Ticket;
 use crate::error::AdminError;
 use crate::report::roots::hash_of;
 use crate::session::env::Env;
-use crate::text::names::{key_path, keyring_path};
+use crate::text::names::key_path;
 use crate::{agent, ticket};
 
 /// The version of the file format.
 const VERSION: u32 = 1;
-/// Maximum size of the file, in bytes.
-pub const MAX_BYTES: usize = 128 * 1024;
-
 #[derive(Serialize)]
 struct JoinFile<'f> {
     /// The version of the file format. The name of the field identifies the file.
@@ -66,14 +63,6 @@ impl DiskKey {
     }
 }
 
-/// Returns what a machine needs to create its own keys in a keyring.
-pub fn own_keys(tenant: &PartialState, keyring: KeyringId) -> Result<OwnKeys, AdminError> {
-    let root =
-        tenant.keyrings().get(&keyring).and_then(|known| tenant.roots().get(&known.root)).filter(|root| root.live);
-    let root_public = root.and_then(hash_of).ok_or_else(|| AdminError::no_root(tenant.name()))?;
-    Ok(OwnKeys { keyring, path: keyring_path(tenant, &keyring), root_public })
-}
-
 /// Returns the content of the file, and the time at which its ticket expires.
 pub(super) fn content(
     env: &Env,
@@ -92,14 +81,14 @@ pub(super) fn content(
         nodes: agent::doors(env, tenant)?,
         instance,
         key: key.map(|id| DiskKey::of(tenant, id)),
-        own_keys: keyring.map(|keyring| own_keys(tenant, keyring)).transpose()?,
+        own_keys: keyring.map(|keyring| ticket::own_keys(tenant, keyring)).transpose()?,
         other_keys: other_keys.iter().map(|id| DiskKey::of(tenant, *id)).collect(),
         reinstalled: *is_reinstalled,
         pins: agent::pins(env, tenant, &[key.as_slice(), other_keys].concat())?,
         ticket: &ticket,
     };
     // A buffer that grows would leave copies of the ticket in memory.
-    let mut bytes = Zeroizing::new(Vec::with_capacity(MAX_BYTES));
+    let mut bytes = Zeroizing::new(Vec::with_capacity(ticket::JOIN_FILE_BYTES));
     serde_json::to_writer_pretty(&mut *bytes, &file).map_err(AdminError::usage)?;
     bytes.push(b'\n');
     Ok((bytes, signed.expires))

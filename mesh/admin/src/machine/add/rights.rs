@@ -7,7 +7,6 @@ use keymesh_mesh::evidence::join;
 use keymesh_wire::body::{Body, EvidenceKind, EvidenceRoot, InstanceFacts, NewRoles, Owner, Role, Scope};
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 
-use super::lookup;
 use super::replacement::{Replacement, enrolled_agents};
 use crate::error::{AdminError, ErrorKind};
 use crate::machine::{replace, revoke};
@@ -15,6 +14,7 @@ use crate::plan::PlannedChange;
 use crate::session::change_set::ChangeSet;
 use crate::session::env::Env;
 use crate::session::level_gate::ensure_administered;
+use crate::session::lookup;
 use crate::session::partial_tenant::PartialTenant;
 use crate::text::ids::short;
 use crate::{role, ticket};

@@ -7,11 +7,11 @@ use keymesh_mesh::release::RefusalReason;
 use keymesh_wire::audit::{AuditKind, AuditRecord};
 use keymesh_wire::body::{fleet_of_launcher, launcher_of_fleet};
 use keymesh_wire::ids::PrincipalId;
-use keymesh_wire::reason::Reason;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use crate::disk::DiskRequest;
+use crate::session::refusals::remedy;
 use crate::text::Render;
 use crate::text::format::printable;
 use crate::text::ids::short;
@@ -165,11 +165,6 @@ impl Obstacle {
     }
 }
 
-/// Returns what helps against a recorded refusal.
-pub(crate) fn remedy(record: &AuditRecord) -> &'static str {
-    record.cause().map_or("repeat it on the machine; if that fails, see keymesh status", Reason::remedy)
-}
-
 /// Replaces the ids of people in a text by their names.
 fn with_names(text: &str, names: &Names) -> String {
     let named = |word: &str| word.parse().map_or_else(|_| word.to_owned(), |id| names.name(&id));
@@ -195,6 +190,7 @@ mod tests {
     use keymesh_advisor::conditions::{Condition, Subject};
     use keymesh_wire::audit::Outcome;
     use keymesh_wire::ids::{NodeId, RequestId};
+    use keymesh_wire::reason::Reason;
 
     use super::*;
 

@@ -3,13 +3,14 @@
 use std::fmt;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
+use keymesh_advisor::policy::permits::Permit;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
 
-use crate::machine::permits::{self, Permit};
-use crate::proposal;
+use crate::policy::owners;
 use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::text::format::count;
 use crate::text::ids::short;
@@ -29,7 +30,7 @@ pub(super) fn about(machine: &MachineExcerpt, tenant: &PartialState, undecided: 
             Body::Lift(targets) if targets.contains(&machine.first_revocation()?.statement) => "lifts its revocation",
             Body::SetOwner(new) if new.owner.as_ref()?.instance == machine.instance => "assigns a key to it",
             Body::LendKey(loan) if loan.machine.instance == machine.instance && loan.until.0 > 0 => "lends a key to it",
-            body if !machine.keys.is_empty() && proposal::permits_owners(body, tenant).is_some() => {
+            body if !machine.keys.is_empty() && owners::permits_owners(body, tenant).is_some() => {
                 "lets owners get their keys"
             }
             Body::SetPolicy(new) => {

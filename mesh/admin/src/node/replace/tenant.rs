@@ -12,8 +12,6 @@ use keymesh_wire::ids::{BlobHash, NodeId};
 use keymesh_wire::printable::shell_word;
 
 use super::{Run, names_of, sending, turn};
-use crate::backup::contents::needed_ciphertexts;
-use crate::backup::snapshot::Source;
 use crate::error::AdminError;
 use crate::fleet::outdated_files;
 use crate::report::epoch_progress::{EpochProgress, epochs_in_progress};
@@ -28,6 +26,7 @@ use crate::session::connect::{self, FetchedTenant, NodeSelection};
 use crate::session::env::{ChangedDocument, Door, Env};
 use crate::session::equal_proposal;
 use crate::session::names::principal_names;
+use crate::session::snapshot::{Source, needed_ciphertexts};
 use crate::tenant::displace::stop_without;
 use crate::tenant::placement::{placement, send_placements};
 use crate::text::format::{count, list_words};

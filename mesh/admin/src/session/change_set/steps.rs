@@ -14,6 +14,7 @@ use crate::session::denial_journal;
 use crate::session::env::Env;
 use crate::session::equal_proposal::{self, EqualProposal};
 use crate::session::names::principal_names;
+use crate::session::outdated_proposal;
 use crate::session::right::Right;
 
 impl<G: BaseState> ChangeSet<G> {
@@ -71,7 +72,11 @@ impl<G: BaseState> ChangeSet<G> {
                 if let Some(outdated) =
                     self.held.whole_document().and_then(|document| Fate::of(document, &id).outdated())
                 {
-                    return Err(crate::proposal::refusal(&equal.statement, outdated, Some(self.held.tenant().name())));
+                    return Err(outdated_proposal::refusal(
+                        &equal.statement,
+                        outdated,
+                        Some(self.held.tenant().name()),
+                    ));
                 }
                 let endorses = self.held.tenant().is_admin(&who) && !equal.persons.contains(&who);
                 let endorsement = Body::Endorse(equal.statement.id());

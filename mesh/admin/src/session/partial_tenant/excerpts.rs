@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::policy::permits;
 use keymesh_advisor::proposal::PolicyOrder;
 use keymesh_advisor::proposal::fate::Fates;
 use keymesh_advisor::proposal::list::decisions_of;
@@ -138,6 +139,11 @@ pub struct VerifiedProposal {
 }
 
 impl Undecided {
+    /// Returns the machines in policies that wait for endorsements. Their tickets exist already.
+    pub(crate) fn proposed_machines(&self) -> impl Iterator<Item = String> {
+        self.policies().flat_map(|(_, new)| permits::in_text(&new.text)).map(|permit| permit.instance)
+    }
+
     /// Returns `None` if a proposal is not a signed statement of this document.
     fn verify(
         document: DocumentId,

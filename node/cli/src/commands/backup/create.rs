@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use keymesh_admin::backup::create::{self, NewBackup};
-use keymesh_admin::backup::snapshot::Source;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::session::snapshot::Source;
 
 use crate::commands::node::protect::PassphraseArgs;
 use crate::output::Output;

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::backup::create::{self, NewBackup};
-use keymesh_admin::backup::snapshot::Source;
 use keymesh_admin::backup::verify::verify;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::BackupReport;
 use keymesh_admin::session::env::Env;
+use keymesh_admin::session::snapshot::Source;
 use keymesh_admin::text::Render;
 use keymesh_wire::name::new_name;
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::lift::by_name;
+use keymesh_admin::lift_by_name;
 use keymesh_admin::session::env::Env;
 
 use super::Steps;
@@ -29,7 +29,7 @@ pub(crate) struct Lift {
 /// Runs the command.
 pub fn run(env: &Env, lift: &Lift) -> Result<Output, AdminError> {
     let (mut steps, mut lifted) = (Steps::default(), Vec::new());
-    for restriction in by_name::find(env, &lift.key_or_machine)? {
+    for restriction in lift_by_name::find(env, &lift.key_or_machine)? {
         let output = restriction.lift(env).and_then(|plan| apply(env, plan)).map_err(|error| steps.before(error))?;
         steps.say(output.text);
         lifted.push(output.json);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::machine::add::{self, AddedMachine, Addition, JOIN_FILE_BYTES, KeyChoice, NewMachine, OldAgent};
+use keymesh_admin::machine::add::{self, AddedMachine, Addition, KeyChoice, NewMachine, OldAgent};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::signer;
 use keymesh_admin::text::Render;
@@ -14,6 +14,7 @@ use keymesh_admin::text::ids::short;
 use keymesh_admin::text::time::{moment, parse_span};
 use keymesh_admin::text::view::View;
 use keymesh_admin::text::words::machine;
+use keymesh_admin::ticket::JOIN_FILE_BYTES;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::text;

@@ -5,10 +5,10 @@ use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
-use keymesh_admin::backup::snapshot::Source;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::{Door, Env};
 use keymesh_admin::session::saved::absolute;
+use keymesh_admin::session::snapshot::Source;
 use keymesh_admin::text::view::Detail;
 use keymesh_client::passphrase_input::from_descriptor;
 use keymesh_client::recovery;

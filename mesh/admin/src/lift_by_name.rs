@@ -4,7 +4,6 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::body::{KeyState, Subject};
 use keymesh_wire::text::trim_copied;
 
-use crate::admins;
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::Plan;
 use crate::report::lockout::Role;
@@ -12,6 +11,7 @@ use crate::session::env::Env;
 use crate::session::names;
 use crate::session::places::{Place, Places};
 use crate::session::subject::{self, Spelling};
+use crate::{admins, lift};
 
 /// A restriction that admins can lift, with the id of what is restricted.
 #[derive(Debug)]
@@ -33,9 +33,9 @@ impl Restriction {
     pub fn lift(&self, env: &Env) -> Result<Plan, AdminError> {
         match self.kind {
             Kind::Person(role) => admins::restore(env, role, &self.id),
-            Kind::Revocation => super::revocation(env, &self.id),
-            Kind::Suspension => super::key(env, &self.id),
-            Kind::Destruction => super::destruction(env, &self.id),
+            Kind::Revocation => lift::revocation(env, &self.id),
+            Kind::Suspension => lift::key(env, &self.id),
+            Kind::Destruction => lift::destruction(env, &self.id),
         }
     }
 }

@@ -45,7 +45,7 @@ pub(crate) fn of_copy(copy: &Document, all: &Document) -> (usize, Option<Outdate
     (all.graph().ids().filter(is_missing).count(), lacks(all, |statement| is_missing(&statement.id())))
 }
 
-pub(super) fn adds_version(body: &Body) -> bool {
+pub(crate) fn adds_version(body: &Body) -> bool {
     matches!(body, Body::CreateKey(_) | Body::AddVersion(_) | Body::VoteKey(_))
 }
 

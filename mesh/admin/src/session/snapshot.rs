@@ -11,7 +11,7 @@ use keymesh_client::client::{Client, Session};
 use keymesh_client::error::ClientError;
 use keymesh_client::mutant::{self, Mutant};
 use keymesh_client::query::query;
-use keymesh_mesh::state::Document;
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::api::{AuditPage, AuditQuery, Blob, Status};
 use keymesh_wire::backup::AuditHead;
 use keymesh_wire::entries::{CiphertextPage, CiphertextQuery};
@@ -142,7 +142,7 @@ impl<'e> Source<'e> {
     }
 
     /// Reads a document from one node.
-    pub(super) fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {
+    pub(crate) fn read_from(&self, id: DocumentId, door: &Door) -> Result<Snapshot, ClientError> {
         let mut reader = self.open(id, door)?;
         let client = reader.client();
         let status = Status { node: client.node(), ..client.get_json("/v1/status")? };
@@ -221,4 +221,11 @@ impl DocumentReader {
         let path = format!("/v1/documents/{}/blobs/{hash}", self.document);
         self.client().get_json(&path).map(|blob: Blob| blob.bytes)
     }
+}
+
+/// Returns the ciphertexts that a backup of a document contains. They belong to keys and keyrings, including keys whose destruction
+/// still waits, and the copies of headers.
+pub(crate) fn needed_ciphertexts(document: &Document) -> BTreeSet<BlobHash> {
+    let of_tenant = |tenant: &TenantState| tenant.wanted_blobs().into_iter().chain(tenant.revocable_blobs());
+    document.tenant().into_iter().flat_map(of_tenant).collect()
 }

@@ -1,12 +1,13 @@
-//! Finds the machine and the key that a user means.
+//! Finds the machine, key or nodes that a user means.
 
+use keymesh_advisor::policy::permits;
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};
-use keymesh_wire::body::{InstanceFacts, Owner};
+use keymesh_wire::body::{InstanceFacts, NodeCard, Owner};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::name;
 
 use crate::error::{AdminError, ErrorKind};
-use crate::machine::permits;
+use crate::session::connect::FetchedDocument;
 use crate::session::names;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::subject::{self, Spelling};
@@ -80,4 +81,18 @@ pub fn key(
         Err(error) if is_id => Err(error),
         Err(_) => Ok(own.next().filter(|_| named.is_none())),
     }
+}
+
+/// Finds nodes by name or id, including removed ones whose names no other node has.
+pub fn named_nodes(held: &FetchedDocument, nodes: &[String]) -> Result<Vec<NodeCard>, AdminError> {
+    let mut all = held.mesh().with_former_nodes();
+    for (card, _) in held.document.removed_nodes() {
+        if all.nodes.values().all(|known| known.name != card.name) {
+            all.nodes.insert(card.node, card);
+        }
+    }
+    // The error lists the admitted nodes, which must not include the removed ones.
+    let is_unknown = |text: &&String| names::node(&all, text).is_err() && !text.contains(',');
+    nodes.iter().filter(is_unknown).try_for_each(|text| names::node(held.mesh(), text).map(drop))?;
+    Ok(names::nodes(&all, nodes)?.into_iter().cloned().collect())
 }

@@ -8,7 +8,7 @@ use keymesh_wire::ids::KeyId;
 use crate::error::AdminError;
 
 /// Returns the error for a new key with the name of a destroyed one.
-pub(super) fn reserved(path: &str, destroyed: &KeyId) -> AdminError {
+pub(crate) fn reserved(path: &str, destroyed: &KeyId) -> AdminError {
     AdminError::usage(format!("the destroyed key {destroyed} keeps the name {path}"))
         .hint(format!("choose another name, or free this one: keymesh rename {destroyed} NAME"))
         .hint(format!("to get the key back before it is erased: keymesh key destroy {destroyed} --cancel"))
