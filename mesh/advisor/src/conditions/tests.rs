@@ -127,7 +127,8 @@ fn the_root_and_committee_to_reshare_are_named_if_there_are_several() {
     other.id = RootId::from_bytes([7; 32]);
     other.committees.push(other.committees[0].clone());
     other.committees[0].spec.members.truncate(3);
-    tenant.roots.values_mut().for_each(|root| root.committees[0].spec.members.truncate(3));
+    let first = tenant.live_root().expect("a root").id;
+    tenant.roots.get_mut(&first).expect("a root").committees[0].spec.members.truncate(3);
     tenant.roots.insert(other.id, other);
     assert!(remedy(&tenant).contains(" --root root_07070707 --of-committee 2 "), "{}", remedy(&tenant));
 }

@@ -231,7 +231,8 @@ impl Situation {
     /// Returns the roots on which an operation depends. One without custodians counts only if no other one is left, because its
     /// own condition reports it.
     pub fn roots_for(&self, operation: Operation) -> Vec<&RootFacts> {
-        let (is_meant, is_over): (fn(&RootFacts) -> bool, fn(&RootFacts) -> bool) = match operation {
+        type Test = fn(&RootFacts) -> bool;
+        let (is_meant, is_over): (Test, Test) = match operation {
             Operation::OldRelease => {
                 (|root| root.purpose == Purpose::OldVersions && root.custody != Custody::Lost, |_| false)
             }
