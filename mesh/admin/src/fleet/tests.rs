@@ -9,10 +9,13 @@ use keymesh_documents::{NODES, grant, who};
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, NameQuery};
 use keymesh_entries::{instances, keys, overview};
 use keymesh_mesh::release::RefusalReason;
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::view::TenantView;
 use keymesh_snapshots::assert_snapshot;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
-use keymesh_wire::body::{EvidenceRoot, FleetCloud, Role, Scope, Subject, VerifiedBackup};
+use keymesh_wire::body::{
+    Body, EvidenceKind, EvidenceRoot, FleetCloud, Issuer, NewFleet, Role, Scope, Subject, VerifiedBackup,
+};
 use keymesh_wire::entries::{InstanceQuery, KeyQuery};
 use keymesh_wire::ids::{BlobHash, RequestId};
 use keymesh_wire::reason::Reason;
