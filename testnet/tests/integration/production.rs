@@ -46,7 +46,8 @@ next_is 'with the user data in web.user-data'
 keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7480 join web.join --disk web-1/data.img
 next_is 'nothing is urgent'
 keymesh status --check=warnings
-[ "$(sed -n '/^LOSS OF ONE/,$p' status | grep -c '  yes  ')" = 7 ] || { cat status; exit 1; }
+[ "$(sed -n '/^LOSS OF ONE/,$p' status | grep -c '  yes  ')" = 6 ] || { cat status; exit 1; }
+grep '^backup recipient *partly .*only one key can prune' status
 keymesh person revoke cleo --dry-run 2>&1 | grep 'cannot spare one operator'
 keymesh tenant show | grep 'new keys wait for the continuous backups of committee 1 to fay'
 keymesh tenant post-quantum --json | grep '"protects": *"all"'

@@ -69,7 +69,7 @@ fn continuous_backup() -> String {
             sleep 1
         done
         keymesh status | grep 'continuous backups'
-        keymesh backup require ann.holder 2>&1 | grep 'new disks wait for a backup AT ONCE'
+        keymesh backup require ann.holder 2>&1 | grep 'new disks wait for their keys AT ONCE'
         {}"#,
         commands.join("\n").replace("/mnt/backups", "continuous")
     )

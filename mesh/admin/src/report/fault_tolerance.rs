@@ -194,8 +194,7 @@ mod tests {
         let layout = committee(&["aws/a", "aws/b", "own/a", "own/b"], 3, 1);
         assert_eq!(layout.margins(), Margins { releases: 1, enrolment: 1, changes: 1, end: 2 });
         let words = describe(&Situation::of_layout(&[layout]));
-        let said =
-            "Without provider own (n3 and n4) releases stop, enrolment stops and changes stop; if its disks are lost";
+        let said = "Without provider own (n3 and n4) key releases stop, enrolment stops and changes stop; if its disks";
         assert!(words.contains(said), "{words}");
     }
 

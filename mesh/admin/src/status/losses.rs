@@ -61,7 +61,7 @@ pub(super) fn compare_with_earlier(env: &Env, documents: &[(DocumentId, Vec<Row>
     let earlier: Survived = read(&path, MAX_NOTE_BYTES, "a note").unwrap_or_default();
     let mut survived = earlier.clone();
     for (document, rows) in documents {
-        for row in rows.iter().filter(|row| row.survives == Survives::Yes) {
+        for row in rows.iter().filter(|row| row.survives == Survives::Yes || stops_only_pruning(row)) {
             survived.entry(*document).or_default().insert(row.loss);
         }
     }
@@ -71,11 +71,16 @@ pub(super) fn compare_with_earlier(env: &Env, documents: &[(DocumentId, Vec<Row>
     }
     let finding = |(document, rows): &(DocumentId, Vec<Row>)| {
         let had = earlier.get(document)?;
-        let details = weaknesses(rows.iter().filter(|row| had.contains(&row.loss)))?;
+        let details = weaknesses(rows.iter().filter(|row| had.contains(&row.loss) && !stops_only_pruning(row)))?;
         let subject = if *document == mesh.into() { Subject::Mesh } else { Subject::Tenant((*document).into()) };
         Some(Finding::new(Condition::with_code(LOST_REDUNDANCY)?, subject, details))
     };
     documents.iter().filter_map(finding).collect()
+}
+
+/// Returns true if another key still opens the backups. That is worth a note, but no warning.
+fn stops_only_pruning(row: &Row) -> bool {
+    (row.loss, row.survives) == (Loss::Recipient, Survives::Partly)
 }
 
 /// Forgets the losses that these documents no longer survive. Rows that are unknown now stay.

@@ -24,7 +24,7 @@ impl Step {
     fn describe(&self, action: &Action, tenant: &str, new_committee: Option<&str>) -> String {
         let reshare = |lost: &str, leaving| {
             let to = new_committee.map_or_else(|| self.seats(leaving), str::to_owned);
-            format!("`keymesh root reshare{lost} --to \"{to}\"{}{tenant}`", root_options::text(self.root, self.place))
+            format!("`keymesh root reshare {lost}--to \"{to}\"{}{tenant}`", root_options::text(self.root, self.place))
         };
         let stop_first = |nodes: BTreeSet<NodeId>| match self.names(|one| nodes.contains(&one.node) && may_run(one)) {
             names if names.is_empty() => String::new(),
@@ -42,16 +42,16 @@ impl Step {
             }
             Action::Reshare { lost, leaving } => {
                 let names = self.names(|member| lost.contains(&member.node));
-                let command = reshare(&format!(" --lost {}", names.join(" ")), leaving);
+                let command = reshare(&format!("--lost {} ", names.join(" ")), leaving);
                 format!("{}declare {} lost with {command}", stop_first(lost.clone()), list_words(&names))
             }
             Action::FinishReplacement => {
                 format!("see what still needs the replaced root with `keymesh root replace --status{tenant}`")
             }
             Action::ReplaceRoot => {
-                let root = self.root.map(|root| format!(" {}", short(&root))).unwrap_or_default();
+                let root = self.root.map(|root| format!("{} ", short(&root))).unwrap_or_default();
                 format!(
-                    "replace the frozen root with `keymesh root replace{root} --to \"T of NODE ...\" --same-holders{tenant}`"
+                    "replace the frozen root with `keymesh root replace {root}--to \"T of NODE ...\" --same-holders{tenant}`"
                 )
             }
             Action::Recover => format!(
