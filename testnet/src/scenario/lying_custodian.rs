@@ -19,7 +19,7 @@ use keymesh_wire::ids::{BlobHash, KeyId, NodeId, RequestId, TenantId};
 use keymesh_wire::label::PartialPurpose;
 use keymesh_wire::request::{QuorumRequest, Receipt};
 use keymesh_wire::sealing::SealingSecret;
-use keymesh_wire::suite::Suite;
+use keymesh_wire::suite::{Level, Suite};
 use serde_json::{Value, json};
 
 use super::ScenarioSteps;
@@ -125,7 +125,9 @@ const MESH: Step<LyingCustodian> = Step {
     name: "mesh",
     title: "Seven nodes, a root (3 of 5), a leased and a quorum key; two instances request them continuously",
     run: |scenario, report| {
-        scenario.mesh.begin(&["founder-1"], "acme", &["admin-1"])?;
+        scenario.mesh.net.begin(&["founder-1"])?;
+        // The false accusation is built from an unmasked partial.
+        scenario.mesh.use_tenant(scenario.mesh.net.create_tenant_without_masks("acme", &["admin-1"], Level(6))?);
         scenario.mesh.net.set_up_releases(scenario.mesh.tenant()?)?;
         let (root, _) = scenario.mesh.net.create_root(scenario.mesh.tenant()?, &FIVE, 3)?;
         (_, scenario.disks) = scenario.mesh.keyring("disks", Some(LEASE))?;
@@ -225,7 +227,8 @@ const KNOWN: Step<LyingCustodian> = Step {
         net.wait_equal(&net.all(), EQUAL)?;
         let words = scenario.mesh.text_as_admin(&["root", "status"])?;
         let line = words.lines().find(|line| line.contains("ACCUSED")).unwrap_or_default();
-        promised!(line.contains(LIAR) && line.contains("root reshare"), "the status has no advice: {words}");
+        let advice = format!("next: replace {LIAR} with `keymesh root reshare");
+        promised!(line.contains(LIAR) && words.contains(&advice), "the status has no advice: {words}");
         report.say(line.trim().to_owned());
         let trust_report = scenario.mesh.run_as_admin(&["tenant", "trust-report"])?.value;
         let accused = trust_report["roots"][0]["accused"][0].clone();

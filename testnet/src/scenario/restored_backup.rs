@@ -147,7 +147,8 @@ const BACKUP: Step<RestoredBackup> = Step {
         copy_folder(&net.nodes[old].dir, &scenario.copy())?;
         net.start(&[old])?;
         net.wait_connected(&net.all(), TIMEOUT)?;
-        let slots = net.nodes[old].slots()?;
+        let mut slots = net.nodes[old].slots()?;
+        slots.retain(|slot| slot.share().is_some());
         promised!(slots.len() == 1 && slots[0].epoch() == 0, "the copy should contain one share: {slots:?}");
         report.say(format!("the copy contains {OLD}'s share of epoch 0"));
         Ok(())

@@ -54,7 +54,8 @@ impl Accused {
         let what = format!("{custodian} is ACCUSED by {by} at {}: {fault} (epoch {epoch})", moment(self.time));
         match (self.custodian_still, self.placed) {
             (true, _) => format!(
-                "{what}. Releases continue without it while {threshold} other custodians answer; find out who runs it"
+                "{what}. Releases continue without it while {threshold} other custodians answer; find out who runs it, \
+                 and replace it"
             ),
             (false, true) => format!("{what}. It is no longer a custodian, but still one of the tenant's nodes"),
             (false, false) => format!("{what}. It is no longer a custodian"),
