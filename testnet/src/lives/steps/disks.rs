@@ -153,12 +153,17 @@ fn owners_return(life: &mut Life) -> Result<(), Fault> {
     time::pass(life, 130)?;
     life.may_agree(&format!("key destroy --orphaned 30d --keyring default/{FLEET}"))?;
     // An outage can outlast the deadline.
-    if life.dice.one_in(2, "outage") {
+    let is_late = life.dice.one_in(2, "outage");
+    if is_late {
         time::pass(life, 2)?;
     }
     if life.dice.one_in(3, "loan") {
         let key = life.model.members[&chosen].key.clone();
         life.must(&life.founder(), &format!("key lend {key} join:{FIRST_MACHINE}"))?;
+        // A loan that waits for admins causes no block. It counts in the one that would announce the erasure.
+        if !is_late {
+            time::pass(life, 2)?;
+        }
         life.soon(|| Check::Lost.require(key_state(life, chosen)? != "destroyed", "a loan does not save its key"))?;
     }
     let members = numbers(&life.model, |_| true);
