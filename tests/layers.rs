@@ -195,33 +195,17 @@ fn modules_of_the_command_line_depend_in_one_direction() {
 /// The core's list shows neither the steps of a proposal nor its fate, so a command that reads it overlooks these.
 #[test]
 fn only_one_module_interprets_the_raw_proposals() {
-    let allowed = [
-        "mesh/advisor proposal/list.rs",
-        // These count proposals, or pass on their kinds and signatures.
-        "mesh/advisor conditions/mesh.rs",
-        "mesh/advisor conditions/tenant.rs",
-        "mesh/entries excerpts/summary.rs",
-        "mesh/entries overview.rs",
-        "mesh/admin mesh.rs",
-        "mesh/admin report/tenant.rs",
-        "mesh/admin root.rs",
-        "mesh/admin session/names.rs",
-        "mesh/admin session/partial_tenant.rs",
-        "node/server doors/console/pages/overview.rs",
-        "node/server doors/console/pages/pending.rs",
-        "node/server node.rs",
-        "node/server runtime/core.rs",
-    ];
     let mut readers = BTreeSet::new();
     for package in ["mesh/advisor", "mesh/entries", "mesh/admin", "node/cli", "node/server"] {
         for (path, text) in without_tests(files_of(package, "")) {
             let code = text.split_whitespace().collect::<String>().replace("()", "").replace('?', "");
-            let reads =
-                ["tenant", "mesh", "state", "whole"].iter().any(|state| code.contains(&format!("{state}.pending")));
+            let reads = ["tenant", "mesh", "state", "whole"]
+                .iter()
+                .any(|state| code.replace(".pending_", "").contains(&format!("{state}.pending")));
             readers.extend(reads.then(|| format!("{package} {}", path.display())));
         }
     }
-    assert_eq!(readers, allowed.map(str::to_owned).into(), "use `keymesh_advisor::proposal::list::Proposal`");
+    assert_eq!(readers, ["mesh/advisor proposal/list.rs".to_owned()].into(), "use `Proposal` or `Tally` in that file");
 }
 
 /// The modules of the core. Each uses only modules in the lines above its own, except in tests.
@@ -254,6 +238,7 @@ const CORE: &[&[&str]] = &[
 const ADMIN: &[&[&str]] = &[
     &["change", "error", "generated", "warning"],
     &["text"],
+    &["rules"],
     &["report"],
     &["session"],
     &["agent", "impact", "ticket"],

@@ -234,10 +234,14 @@ pub(crate) fn denials(env: &Env, part: &PartialTenant) -> Result<Vec<DecisionEnt
     Ok(all)
 }
 
-/// Returns the agents and instances that lack approvals according to any node. Use them only to tell the user to look.
+/// Returns the agents and instances that lack approvals and have no denial, according to any node. Use them only to tell the user to look.
 pub(crate) fn reported(env: &Env, part: &PartialTenant) -> Result<BTreeSet<(PrincipalId, String)>, AdminError> {
     let waiting = ApprovalOverview::query(env, part.tenant(), part.doors(), Some(WITHOUT_DECISIONS))?.waiting;
-    Ok(undecided(waiting).into_iter().map(|entry| (entry.agent, entry.facts.instance)).collect())
+    let mut waiting = undecided(waiting);
+    for denial in if waiting.is_empty() { Vec::new() } else { denials(env, part)? } {
+        waiting.retain(|entry| (entry.agent, entry.key) != (denial.agent, denial.key));
+    }
+    Ok(waiting.into_iter().map(|entry| (entry.agent, entry.facts.instance)).collect())
 }
 
 fn undecided(mut waiting: Vec<AwaitedEntry>) -> Vec<AwaitedEntry> {

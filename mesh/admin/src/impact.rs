@@ -15,8 +15,8 @@ use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
 
 use crate::error::AdminError;
-use crate::report::layout::provider_power;
 use crate::report::old_versions;
+use crate::rules::layout::provider_power;
 use crate::session::audit_log::releases;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::env::Env;

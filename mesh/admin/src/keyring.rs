@@ -12,9 +12,9 @@ use serde_json::json;
 
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::{Draft, Plan};
-use crate::report::generations::Members;
 use crate::report::keyrings::{KeyCounts, KeyringList, KeyringReport};
 use crate::report::outcome::{ChangeOutcome, Outcome, SentReport};
+use crate::rules::generations::Members;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;

@@ -74,6 +74,8 @@ pub mod role;
 #[doc(hidden)]
 pub mod root;
 #[doc(hidden)]
+pub mod rules;
+#[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
 pub mod status;

@@ -6,7 +6,7 @@ use keymesh_wire::text::trim_copied;
 
 use crate::error::{AdminError, ErrorKind};
 use crate::plan::Plan;
-use crate::report::lockout::Role;
+use crate::rules::lockout::Role;
 use crate::session::env::Env;
 use crate::session::names;
 use crate::session::places::{Place, Places};

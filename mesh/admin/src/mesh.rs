@@ -5,6 +5,7 @@ pub mod voters;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_mesh::state::MeshState;
 use keymesh_mesh::state::document::{Pending, Quarantined};
@@ -18,7 +19,7 @@ use serde::Serialize;
 
 use crate::error::AdminError;
 use crate::plan::{Draft, PlannedChange, Procedure};
-use crate::report::lockout::{Admins, Role};
+use crate::rules::lockout::{Admins, Role};
 use crate::session::context::Context;
 use crate::session::env::Env;
 use crate::session::names;
@@ -247,7 +248,7 @@ impl<'m> MeshReport<'m> {
             zones,
             nodes,
             operators,
-            pending: &mesh.pending,
+            pending: Tally::of_mesh(mesh).entries(),
             quarantined: &mesh.quarantined,
             block: (mesh.block > 0).then_some(mesh.block),
             voters: names.sorted(&mesh.voters),

@@ -28,12 +28,12 @@ use crate::error::AdminError;
 use crate::plan::Plan;
 use crate::report::final_rights::Awaited;
 use crate::report::hardware_terms::{self, HardwareTerms};
-use crate::report::layout;
 use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::roots::RootStatus;
 use crate::report::trust_report::layout::layout_text;
 use crate::report::trust_report::root::CommitteeReport;
 use crate::report::{fault_tolerance, trust_report};
+use crate::rules::layout;
 use crate::session::change_set::ChangeSet;
 use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
@@ -45,6 +45,7 @@ use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::view::View;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_advisor::situation::{Committee, Operation, Situation, parties};
 
 /// Proposes a root. Without committees in `texts`, chooses the custodians of the tenant's first root.
@@ -315,7 +316,7 @@ fn silent_nodes(env: &Env, held: &FetchedDocument) -> BTreeSet<NodeId> {
 
 /// Returns true if the tenant has a root, or a proposal of one that waits for endorsements.
 fn is_root_requested(tenant: &TenantState) -> bool {
-    !tenant.roots.is_empty() || tenant.pending.iter().any(|pending| pending.kind == "propose-root")
+    !tenant.roots.is_empty() || Tally::of_tenant(tenant).has("propose-root")
 }
 
 #[cfg(test)]

@@ -245,7 +245,7 @@ fn way_forward(env: &Env, document: &Document, names: &Names) -> String {
         && let Some(next) = situation.next(Goal::Repair(Operation::RightsChange))
     {
         let next = next.words(&format!(" --tenant {}", shell_word(&tenant.name)));
-        return format!("Too few voters answer, and the level rises by itself once enough do. So {next}");
+        return format!("Too few voters answer, and the level rises automatically once enough do; {next}");
     }
     let silent = names.sorted(voters.members.iter().filter(|node| !is_running(node) && !lost.contains(node)));
     let start = format!("Too few voters answer. Start {}; the level then rises by itself", list_words(&silent));

@@ -100,7 +100,7 @@ pub struct Condition {
     pub sentence: &'static str,
     /// What to do. `TENANT` stands for the tenant's name.
     pub remedy: &'static str,
-    /// The operation whose custodians need attention. Those who know the situation advise its next step instead of the remedy.
+    /// The operation whose custodians need attention. Readers of the tenant get the next step instead of the remedy.
     pub repairs: Option<Operation>,
     /// How long a node has to see it before the node reports it, so that the restart of another node is not reported.
     pub after: Millis,

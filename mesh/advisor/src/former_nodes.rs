@@ -16,10 +16,10 @@ use crate::words::moment;
 /// A former node whose log was not read, and the period in which it could release the tenant's keys.
 #[derive(Debug, Clone, Serialize)]
 pub struct MissingLog {
-    node: NodeId,
+    pub node: NodeId,
     name: String,
     since: WallTime,
-    until: WallTime,
+    pub until: WallTime,
 }
 
 /// The time from a node's first placement to its last displacement.

@@ -1,5 +1,6 @@
 //! Converts a tenant's state to an overview, and an overview back to a state.
 
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_mesh::custody::seats::SeatTable;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::Rule;
@@ -107,8 +108,8 @@ pub fn of(state: &TenantState) -> TenantOverview {
                 unendorsed: state.has(Rule::KEYS_HAVE_OWNERS) && state.unendorsed_roots.contains(hash),
             })
             .collect(),
-        pending: state
-            .pending
+        pending: Tally::of_tenant(state)
+            .entries()
             .iter()
             .map(|proposal| ProposalEntry {
                 statement: proposal.statement,

@@ -31,7 +31,7 @@ use super::mesh::MeshState;
 use super::tenant::{FoldCache, TenantState};
 use crate::accusation::AccusationRejected;
 
-pub use super::proposals::{LostRight, Pending, Quarantined, awaiting_decision};
+pub use super::proposals::{LostRight, Pending, Quarantined};
 pub use deleted_keys::DeletedKey;
 pub use restoring::RestoreRules;
 

@@ -52,11 +52,6 @@ impl Pending {
     }
 }
 
-/// Returns the number of proposals that others should decide about.
-pub fn awaiting_decision(pending: &[Pending], admins: &BTreeMap<PrincipalId, Admin>) -> usize {
-    pending.iter().filter(|proposal| proposal.lost_right(admins).is_none()).count()
-}
-
 /// A statement that lost its authority through a removal. Users see it, because something may depend on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Quarantined {

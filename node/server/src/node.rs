@@ -37,12 +37,12 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use keymesh_advisor::conditions::BackupProgress;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_entries::approvals::WaitingReleases;
 use keymesh_entries::members::MemberProof;
 use keymesh_mesh::relay::Relays;
 use keymesh_mesh::replica::{self, Input, LimitStatus, ReplyTo};
 use keymesh_mesh::state::DocumentState;
-use keymesh_mesh::state::document::awaiting_decision;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::{DocumentStatus, Submitted};
 use keymesh_wire::body::NodeCard;
@@ -407,7 +407,7 @@ impl Node {
             missing_shares: self.health.missing_shares.load(Ordering::Relaxed),
             tenants_proposals: {
                 let tenants = view.tenants.values().map(|held| held.tenant());
-                tenants.map(|tenant| awaiting_decision(&tenant.pending, &tenant.admins)).sum()
+                tenants.map(|tenant| Tally::of_tenant(tenant).with_right().count()).sum()
             },
             waiting_approvals: self.waiting.count(now.boot),
             waiting_disks: self.waiting_disks(now.boot),

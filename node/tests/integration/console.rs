@@ -188,6 +188,48 @@ fn pages_show_what_all_nodes_decided_and_name_the_missing_ones() {
 }
 
 #[test]
+fn the_console_and_the_command_line_agree_about_stuck_machines_and_former_nodes() {
+    let (mut mesh, console, mut acme) = acme_with_console();
+    acme.tenant.raise(&mesh);
+    let (tool, mut browser) = (Tool::new(&mesh, &acme.tenant), Browser::new(console));
+    browser.sign_in(tool.json(&["console", "login"])["url"].as_str().expect("a link"));
+    let agent = acme.bind(101);
+    mesh.until_equal(&[0, 1, 2], 2);
+    acme.released(&mesh, 2, &agent);
+
+    let scope = Scope::Namespace(*acme.tenant.read().namespaces.keys().next().expect("a namespace"));
+    let text = "forbid(principal, action, resource) unless { context.approvals >= 1 };".to_owned();
+    acme.tenant.say(&Body::SetPolicy(NewPolicy { scope, text }), &admin(), vec![]);
+    eventually("a request that waits", || acme.release(&mesh, 1, &agent).err().filter(|why| why.contains("approv")));
+    let both_say = |page: &str, line: &[&str], words: &str| {
+        browser.shows(page, words);
+        eventually(words, || String::from_utf8_lossy(&tool.run(line).stdout).contains(words).then_some(()));
+    };
+    both_say("/pending", &["inbox"], "0 of 1");
+    both_say("/releases?decision=refused", &["why", "i-101"], "0 of 1 approvals");
+    tool.output(0, &["role", "grant", &format!("bob={}", admin().principal()), "approver"]);
+    eventually("a denial", || tool.run(&["approval", "deny", "i-101"]).status.success().then_some(()));
+    both_say("/pending", &["inbox"], "ntil that ends, approvals have no effect");
+    assert!(!tool.output(0, &["status"]).contains("waits for a decision"));
+    tool.output(0, &["revoke", "i-101", "--reason", "stolen"]);
+    eventually("a refusal", || acme.release(&mesh, 1, &agent).err().filter(|why| !why.contains("approv")));
+    both_say("/releases?decision=refused", &["why", "i-101"], "stolen");
+
+    // Only copies of its records are left of the node that released the key.
+    let former = mesh.config(2).name.clone();
+    tool.output(0, &["tenant", "displace", &former, "--force"]);
+    mesh.stop(2);
+    let file = browser.shows("/releases?machine=i-101&decision=allowed&format=csv", "former nodes appear only");
+    let listed = tool.output(
+        0,
+        &["audit", "--instance", "i-101", "--kind", "release", "--decision", "allowed", "--format", "jsonl"],
+    );
+    assert!(file.contains(&format!("\"{former}\"")), "{file}");
+    assert_eq!(file.matches("\"released\"").count(), listed.lines().count(), "{file}\n{listed}");
+    mesh.stop_all();
+}
+
+#[test]
 fn a_node_answers_and_records_only_queries_of_the_tenants_nodes_for_its_readers() {
     let (mut mesh, _, mut acme) = acme_with_console();
     // Below level 4, a node answers without an audit record.

@@ -78,9 +78,7 @@ pub fn waive(env: &Env, lasts: Option<Millis>) -> Result<Plan, AdminError> {
 /// Returns the end of a waiting waiver of this length, so that a colleague's equal command endorses it.
 fn proposed_end(document: &Document, lasts: Millis, now: WallTime) -> Option<WallTime> {
     Proposal::all(document).find_map(|one| match one.statement.body()? {
-        Body::WaiveBackup(Some(until)) if until.distance(one.statement.time().plus(lasts)) < Millis::seconds(60) => {
-            (now < *until).then_some(*until)
-        }
+        Body::WaiveBackup(Some(until)) if one.lasts(*until, lasts) => (now < *until).then_some(*until),
         _ => None,
     })
 }

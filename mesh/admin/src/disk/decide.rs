@@ -12,7 +12,7 @@ use crate::error::AdminError;
 use crate::key::assign::{ensure_can_be_given, owner_of};
 use crate::lift;
 use crate::plan::{Draft, Plan};
-use crate::session::change_set::ChangeSet;
+use crate::session::change_set::{BaseState as _, ChangeSet};
 use crate::session::clock;
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
@@ -23,6 +23,7 @@ use crate::text::names::key_path;
 use crate::text::time::moment;
 use crate::text::words::machine;
 use keymesh_advisor::disk_requests::{DiskRequest, Want};
+use keymesh_advisor::proposal::list::Proposal;
 
 /// The length of a loan unless admins name another.
 pub const DEFAULT_LOAN: Millis = Millis::seconds(8 * 3600);
@@ -116,7 +117,15 @@ pub fn lend(env: &Env, key: &str, borrower: &str, lasts: Millis) -> Result<Plan,
     if known.owner.as_deref() == Some(&borrower) {
         return Err(AdminError::usage(format!("{borrower} owns {path}, so it needs no loan")));
     }
-    let until = if lasts == Millis(0) { WallTime::default() } else { clock::now(env)?.plus(lasts) };
+    let (now, proposed) = (clock::now(env)?, part.whole_document().into_iter().flat_map(Proposal::all));
+    // A colleague who runs the same command later endorses the first loan, with its end.
+    let same = Vec::from_iter(proposed).into_iter().find_map(|one| match one.statement.body()? {
+        Body::LendKey(loan) if (loan.key, &loan.machine) == (key, &borrower) && now < loan.until => {
+            one.lasts(loan.until, lasts).then_some(loan.until)
+        }
+        _ => None,
+    });
+    let until = if lasts == Millis(0) { WallTime::default() } else { same.unwrap_or(now.plus(lasts)) };
     let (loan, mut changes) = (Loan::new(key, borrower, until), ChangeSet::on_part(env, part)?);
     changes.add(env, &Body::LendKey(loan.clone()))?;
     let impact = Vec::from_iter((lasts > Millis(0)).then(|| format!("WARNING: {PRICE_OF_LOANS}.")));

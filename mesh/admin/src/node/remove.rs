@@ -160,7 +160,7 @@ fn ensure_others_can_decide(
         if let Some(stop) = Stop::by(&before, &removals, operations) {
             return Err(AdminError::usage(format!("too few {} of tenant {name} would be left", stop.nodes()))
                 .hint(stop.remedy(&option))
-                .hint(format!("if a node was stolen, first run: keymesh tenant displace NODE --force{option}")));
+                .hint(format!("if a node was stolen, and releases may stop until its share is replaced, first run: keymesh tenant displace NODE --force{option}")));
         }
     }
     Ok(())

@@ -9,14 +9,6 @@ use keymesh_wire::quorum::Quorum;
 use crate::text::format::{count, indent, list_words};
 use crate::text::table::Table;
 
-/// The smallest layouts that no provider can open alone and that survive the loss of one node.
-pub(crate) const SMALLEST: &str = "\
-The smallest layouts that survive the loss of any one node:
-  three providers  2 of 3, one node at each; any one provider can be lost
-  two providers    3 of 4, two nodes at each; releases need both providers
-  one provider     2 of 3, only if the admins accept that it could open the root alone
-  own hardware     2 of 3, once you declare it: keymesh tenant place NODE --own";
-
 /// Describes the fault tolerance in one line, for a status. `silent` custodians do not answer.
 pub fn line(committee: &Committee, silent: &[String]) -> String {
     let now = Committee { is_frozen: false, ..committee.without(|member| silent.contains(&member.name)) };

@@ -8,8 +8,8 @@ use keymesh_wire::body::HardwareTerm;
 use keymesh_wire::ids::{RootId, TenantId};
 use serde::Serialize;
 
-use super::layout;
 use super::replaced_roots::RootDecisions;
+use crate::rules::layout;
 use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::names::Names;

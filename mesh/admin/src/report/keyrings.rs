@@ -10,7 +10,7 @@ use keymesh_wire::ids::{KeyringId, NamespaceId, RootId, StatementId};
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
-use super::generations::{Members, readiness, state_of};
+use crate::rules::generations::{Members, readiness, state_of};
 use crate::text::Render;
 use crate::text::format::{count, list_words};
 use crate::text::names::{Names, joined, keyring_path, namespace_path};

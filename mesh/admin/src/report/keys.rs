@@ -9,8 +9,8 @@ use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, PrincipalId, RootId, Stateme
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::generations::Members;
 use super::post_quantum::loot;
+use crate::rules::generations::Members;
 use crate::text::Render;
 use crate::text::format::list_words;
 use crate::text::ids::short;

@@ -7,8 +7,8 @@ use keymesh_advisor::planner::{BreakingPoint, Distance, NodeSize, Plan, PlannedC
 use keymesh_advisor::situation::{Operation, Tolerance};
 use serde::Serialize;
 
-use super::layout::provider_power;
-use super::lockout::{Admins, Role};
+use crate::rules::layout::provider_power;
+use crate::rules::lockout::{Admins, Role};
 use crate::text::Render;
 use crate::text::format::{count, indent, list_words};
 use crate::text::table::Table;

@@ -20,10 +20,10 @@ use super::accused::{Accused, accused};
 use super::epoch_progress::{EpochProgress, epochs_in_progress, lost_reshares};
 use super::fault_tolerance;
 use super::hardware_terms::{self, HardwareTermReport};
-use super::layout;
 use super::recovery_sets::{RecoverySetReport, recovery_sets};
 use super::replaced_roots::RootDecisions;
 use super::trust_report::layout_of;
+use crate::rules::layout;
 use crate::text::Render;
 use crate::text::format::{joined, list_words};
 use crate::text::ids::short;
@@ -98,7 +98,7 @@ pub struct CommitteeStatus {
     /// Custodians that did not answer this command.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<String>,
-    /// What admins should do about its custodians.
+    /// The next step for its custodians.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
     #[serde(skip)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use keymesh_advisor::materialise::{Field, fields_of};
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_advisor::words::awaited_backup;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Placement, Scope};
@@ -12,11 +13,11 @@ use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 
 use super::final_rights::{Awaited, AwaitedReport};
-use super::lockout::{Admins, Role};
 use super::proposal::role_words;
 use super::proposal::summary::describe;
 use super::replaced_roots::RootDecisions;
 use super::trust_report::layout_of;
+use crate::rules::lockout::{Admins, Role};
 use crate::text::Render;
 use crate::text::format::{count, joined, list_words, printable};
 use crate::text::names::{Names, namespace_path, scope_path};
@@ -73,7 +74,11 @@ impl<'t> TenantReport<'t> {
             awaited: awaited.map(|awaited| awaited.describe(names, now)),
             names,
             layouts: layouts.collect(),
-            proposals: tenant.pending.iter().map(|one| describe(document, &one.statement, names)).collect(),
+            proposals: Tally::of_tenant(tenant)
+                .entries()
+                .iter()
+                .map(|one| describe(document, &one.statement, names))
+                .collect(),
             now,
             final_at: document.blocks().last().map(|last| last.time),
         }
@@ -161,8 +166,9 @@ impl TenantReport<'_> {
     }
 
     fn pending(&self, view: &View) -> String {
-        let ids = view.ids(self.tenant.pending.iter().map(|one| one.statement));
-        let lines = self.tenant.pending.iter().zip(&self.proposals).map(|(one, what)| {
+        let all = Tally::of_tenant(self.tenant).entries();
+        let ids = view.ids(all.iter().map(|one| one.statement));
+        let lines = all.iter().zip(&self.proposals).map(|(one, what)| {
             let lost = one.lost_right(&self.tenant.admins).map_or("", |_| "; its author lost the right to it");
             format!("  {} {what}: {} of {}{lost}", ids.show(&one.statement), one.persons.len(), one.required)
         });

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::error::AdminError;
 use crate::impact;
 use crate::plan::{Draft, Plan};
-use crate::report::layout::provider_power;
+use crate::rules::layout::provider_power;
 use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;

@@ -10,8 +10,8 @@ use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Placement};
 
 use crate::error::{AdminError, ErrorKind};
-use crate::report::fault_tolerance::{self, SMALLEST};
-use crate::report::layout::{self, how_to_accept};
+use crate::report::fault_tolerance;
+use crate::rules::layout::{self, SMALLEST, how_to_accept};
 use crate::session::abandoned_restores;
 use crate::session::committee::CommitteeText;
 use crate::text::format::{count, list_words};

@@ -24,7 +24,7 @@ use super::env::Env;
 use super::partial_tenant::PartialTenant;
 use super::{names, sealing};
 use crate::error::{AdminError, ErrorKind};
-use crate::report::generations::{Members, Readiness, best_readiness, readiness};
+use crate::rules::generations::{Members, Readiness, best_readiness, readiness};
 use crate::text::format::count;
 use crate::text::names::keyring_path;
 use crate::warning::WarningKind;

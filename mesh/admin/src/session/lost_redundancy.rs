@@ -114,7 +114,7 @@ fn warn_of_unchecked_tenants(env: &Env, nodes: &[NodeReport], checked: &BTreeSet
     }
 }
 
-/// Says what to do about custodians that operators have removed from the mesh.
+/// Warns about custodians that operators have removed from the mesh.
 pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
     let situation = Situation::of_document(tenant, names, |_| false);
     for root in tenant.kept_roots() {

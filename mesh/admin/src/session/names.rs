@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::review::attestable;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_client::keyfile::KeyKind;
 use keymesh_mesh::evidence::forms::{instance_of_link, instance_rule};
 use keymesh_mesh::state::tenant::Lookup;
@@ -131,7 +132,7 @@ pub fn node<'a>(mesh: &'a MeshState, text: &str) -> Result<&'a NodeCard, AdminEr
                 "admitted nodes: {}",
                 if mesh.nodes.is_empty() { "none yet".to_owned() } else { known() }
             ));
-            Err(match mesh.pending.iter().any(|pending| pending.kind == "admit-node") {
+            Err(match Tally::of_mesh(mesh).has("admit-node") {
                 true => missing.hint("admissions wait until other operators approve them: see `keymesh pending`"),
                 false => missing,
             })

@@ -11,6 +11,7 @@ mod without_quorum;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::{LoadedParts, PartialState};
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_client::query::query;
 use keymesh_entries::{self as entries, overview, revocations};
 use keymesh_mesh::state::TenantState;
@@ -222,7 +223,7 @@ impl PartialTenant {
     pub(crate) fn has_pending(&self, kind: &str) -> bool {
         match &self.source {
             Source::Quorum(quorum) => quorum.overview().pending.iter().any(|proposal| proposal.kind == kind),
-            Source::Whole(held) => held.tenant().pending.iter().any(|proposal| proposal.kind == kind),
+            Source::Whole(held) => Tally::of_tenant(held.tenant()).has(kind),
         }
     }
 

@@ -8,8 +8,8 @@ use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::ids::RootId;
 
 use crate::error::AdminError;
-use crate::report::layout;
 use crate::report::trust_report;
+use crate::rules::layout;
 use crate::text::format::list_words;
 use crate::text::ids::short;
 use crate::text::names::Names;

@@ -7,6 +7,7 @@ use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::fate::Fates;
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::Document;
+use keymesh_wire::body::Body;
 use serde::Serialize;
 
 use super::CheckedTenant;
@@ -66,8 +67,12 @@ impl Waiting {
             needs_flag: env.context.tenant != Some(tenant.id()) || env.tenant_flag().is_some(),
         };
         let withdrawn = mesh.map(|held| abandoned_restores::withdrawn(&held.document)).unwrap_or_default();
-        let pending =
-            || mesh.iter().flat_map(|held| Proposal::all(&held.document)).filter(|one| !withdrawn.contains(&one.id()));
+        // A restore has already ended the membership of the lost nodes.
+        let is_needless = |one: &Proposal<'_>| match (one.statement.body(), mesh) {
+            (Some(Body::RemoveNode(node)), Some(held)) => held.mesh().replaced.contains_key(node),
+            _ => withdrawn.contains(&one.id()),
+        };
+        let pending = || mesh.iter().flat_map(|held| Proposal::all(&held.document)).filter(|one| !is_needless(one));
         let proposals = pending().filter(Proposal::lacks_endorsements).count();
         let agreed = pending().count() - proposals;
         let outdated = mesh.map_or(0, |held| count_outdated(&held.document, pending()));
@@ -142,7 +147,7 @@ fn is_zero(number: &usize) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::{Body, Quota, Scope};
+    use keymesh_wire::body::{Quota, Scope};
 
     use super::*;
     use crate::testing::document::TestDocument;

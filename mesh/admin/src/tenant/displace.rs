@@ -79,7 +79,7 @@ pub(crate) fn ensure_endorsable(env: &Env, document: &Document, proposal: &State
     )
 }
 
-/// Returns an error if keys are released now, but not without this node. `to_force` says how to do it anyway.
+/// Returns an error if keys are released now, but not without this node. `to_force` is the advice for forcing it.
 fn ensure_releases_continue(
     env: &Env,
     tenant: &TenantState,

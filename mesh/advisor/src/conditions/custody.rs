@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::layout::providers_that_open_alone;
 use keymesh_mesh::state::tenant::{EditionDelay, Root};
+use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::count;
 
 use super::tenant::some_of;
@@ -105,7 +106,14 @@ pub(super) fn one_zone(state: &TenantState, _: &Surroundings) -> Option<String> 
 pub(super) fn one_provider(state: &TenantState, _: &Surroundings) -> Option<String> {
     let of_root = |root: &Root| {
         let committees: Vec<_> = root.committees.iter().map(|committee| &committee.spec).collect();
-        providers_that_open_alone(&committees, &state.nodes)
+        // A displaced custodian's disk stays with its provider, which the state no longer shows.
+        let may_open = |provider: &&String| {
+            let may_have =
+                |node: &&NodeId| state.nodes.get(*node).is_none_or(|at| !at.own && at.provider == **provider);
+            committees.iter().all(|spec| spec.members.iter().filter(may_have).count() >= spec.threshold.into())
+        };
+        let accepted = state.accepted_providers.iter().filter(may_open).map(String::as_str);
+        Vec::from_iter(providers_that_open_alone(&committees, &state.nodes).into_iter().chain(accepted))
     };
     let providers: BTreeSet<&str> = state.live_roots().flat_map(of_root).collect();
     let describe = |provider: &str| match state.accepted_providers.contains(provider) {

@@ -19,6 +19,7 @@ pub const BEHIND: &str = "missing-statements";
 pub const ONLY_IN_MEMORY: [&str; 2] = ["lost-store", "lost-share-files"];
 // The codes of the conditions that other code looks for.
 pub const TOO_FEW_CUSTODIANS: &str = "too-few-custodians";
+pub const PARTLY_HALTED: &str = "releases-partly-halted";
 pub const NO_LEASE: &str = "no-lease";
 pub const NO_HARDWARE_TERM: &str = "no-hardware-term";
 pub(crate) const SUSPENDED_CUSTODY: &str = "suspended-custody";
@@ -44,7 +45,7 @@ pub(super) const LIMITS_OF_LEVEL_3: [&str; 20] = [
     "all-releases-halted",
     "awaited-operators",
     "releases-halted",
-    "releases-partly-halted",
+    PARTLY_HALTED,
     TOO_FEW_CUSTODIANS,
     NO_LEASE,
     NO_HARDWARE_TERM,
@@ -135,7 +136,7 @@ pub static CONDITIONS: &[Condition] = &[
              the loss: `keymesh root replace ROOT --retire --end-old-versions --tenant TENANT`",
         )
         .stops(Stops::Part),
-    Condition::new("releases-partly-halted", Critical, Check::Tenant(tenant::partly_halted))
+    Condition::new(PARTLY_HALTED, Critical, Check::Tenant(tenant::partly_halted))
         .says("admins stopped some key releases")
         .remedy("`keymesh halt lift --scope PATH --tenant TENANT`, once the reason is gone")
         .stops(Stops::Part),
@@ -526,8 +527,8 @@ impl Condition {
     }
 
     const fn repairs(self, operation: Operation) -> Self {
-        let remedy = "start or repair the missing custodians; if they are gone for good, `keymesh root status --tenant TENANT` \
-                      names the next step";
+        let remedy = "start or repair the missing custodians; `keymesh root status --tenant TENANT` shows what \
+                      they lack";
         Self { remedy, repairs: Some(operation), ..self }
     }
 

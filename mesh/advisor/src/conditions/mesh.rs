@@ -5,6 +5,7 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::{count, list_words};
 
 use super::tenant::{only_admin, overdue_backup, too_few_admins, waiting};
+use crate::proposal::list::Tally;
 use crate::situation::{Need, Operation, Situation, Surroundings};
 
 pub(super) fn halted(mesh: &MeshState, _: &Surroundings) -> Option<String> {
@@ -56,5 +57,5 @@ pub(super) fn one_operator(mesh: &MeshState, _: &Surroundings) -> Option<String>
 }
 
 pub(super) fn proposals(mesh: &MeshState, _: &Surroundings) -> Option<String> {
-    waiting(&mesh.pending, &mesh.admins)
+    waiting(Tally::of_mesh(mesh))
 }

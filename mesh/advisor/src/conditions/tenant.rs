@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::{Admin, GrantedRole, PolicyHead, Root};
 use keymesh_mesh::state::{Restored, TenantState};
 use keymesh_wire::body::{Scope, VerifiedBackup};
@@ -14,6 +13,7 @@ use keymesh_wire::suite::LEVEL;
 use keymesh_wire::time::{Millis, WallTime};
 
 use crate::paths::scope_path;
+use crate::proposal::list::Tally;
 use crate::proposal::summary::waived;
 use crate::situation::{Surroundings, is_given_up, is_lost};
 
@@ -222,7 +222,7 @@ pub(super) fn replaced_roots(tenant: &TenantState, _: &Surroundings) -> Option<S
 }
 
 pub(super) fn proposals(tenant: &TenantState, _: &Surroundings) -> Option<String> {
-    waiting(&tenant.pending, &tenant.admins)
+    waiting(Tally::of_tenant(tenant))
 }
 
 /// Says how old the newest verified backup of a document is, if that is too old.
@@ -257,13 +257,10 @@ pub(super) fn only_admin(admins: &BTreeMap<PrincipalId, Admin>) -> Option<String
     }
 }
 
-/// Counts the proposals that need more endorsements, by kind. Others only wait for the next block, or no one should endorse
-/// them, because their authors lost the right to them.
-pub(super) fn waiting(pending: &[Pending], admins: &BTreeMap<PrincipalId, Admin>) -> Option<String> {
+/// Counts the proposals that admins should decide about, by kind.
+pub(super) fn waiting(proposals: Tally<'_>) -> Option<String> {
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
-    let lacking = pending.iter().filter(|proposal| proposal.persons.len() < proposal.required);
-    let lacking = lacking.filter(|proposal| proposal.lost_right(admins).is_none());
-    lacking.for_each(|proposal| *kinds.entry(proposal.kind).or_default() += 1);
+    proposals.undecided().for_each(|proposal| *kinds.entry(proposal.kind).or_default() += 1);
     let kinds: Vec<String> = kinds.into_iter().map(|(kind, number)| format!("{number} × {kind}")).collect();
     (!kinds.is_empty()).then(|| kinds.join(", "))
 }

@@ -134,6 +134,17 @@ fn the_root_and_committee_to_reshare_are_named_if_there_are_several() {
 }
 
 #[test]
+fn an_accepted_provider_still_opens_the_root_after_its_custodians_were_displaced() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let provider = tenant.nodes[&who("n1")].provider.clone();
+    tenant.accepted_providers.insert(provider.clone());
+    for name in ["n2", "n3"] {
+        tenant.nodes.remove(&who(name));
+    }
+    assert!(custody::one_provider(&tenant, &reaching(&NODES, NOW)).is_some_and(|found| found.contains(&provider)));
+}
+
+#[test]
 fn a_root_without_recovery_holders_is_reported() {
     let tenant = state(&TestTenant::new().tenant);
     assert!(codes(&of_tenant(&tenant, &reaching(&NODES, NOW))).contains(&"unrecoverable-root"));

@@ -1,10 +1,14 @@
 //! The proposals that wait. A single proposal is a change with one step, so a reader of this list cannot overlook steps.
 
-use keymesh_mesh::state::Document;
+use std::collections::BTreeMap;
+
 use keymesh_mesh::state::document::Pending;
+use keymesh_mesh::state::tenant::Admin;
+use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::body::{Body, NewPolicy, NewRoles, Role, Scope};
 use keymesh_wire::ids::{BlobHash, PrincipalId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::time::{Millis, WallTime};
 
 /// A proposal that waits for admins or for a block. Of equal changes, the first one stands for all.
 #[derive(Debug, Clone, Copy)]
@@ -47,6 +51,11 @@ impl<'d> Proposal<'d> {
         self.support.persons.len() < self.support.required
     }
 
+    /// Returns true if its author computed the end `until` from this duration.
+    pub fn lasts(&self, until: WallTime, duration: Millis) -> bool {
+        until.distance(self.statement.time().plus(duration)) < Millis::seconds(60)
+    }
+
     /// Returns the open changes with the same steps, including this one. Returns nothing for a single proposal.
     pub fn equal_changes(&self) -> Vec<StatementId> {
         let (graph, authority) = (self.document.graph(), self.document.authority());
@@ -71,6 +80,48 @@ impl<'d> Proposal<'d> {
         authors.sort_unstable();
         authors.dedup();
         authors
+    }
+}
+
+/// The signatures under the proposals of a mesh or tenant, for callers that have only its state.
+#[derive(Debug, Clone, Copy)]
+pub struct Tally<'s> {
+    all: &'s [Pending],
+    admins: &'s BTreeMap<PrincipalId, Admin>,
+}
+
+impl<'s> Tally<'s> {
+    pub fn of_mesh(mesh: &'s MeshState) -> Self {
+        Self { all: &mesh.pending, admins: &mesh.admins }
+    }
+
+    pub fn of_tenant(tenant: &'s TenantState) -> Self {
+        Self { all: &tenant.pending, admins: &tenant.admins }
+    }
+
+    /// Returns an entry for each proposal, ordered by id. A change has the kind `propose-change`, whatever its steps are.
+    pub fn entries(self) -> &'s [Pending] {
+        self.all
+    }
+
+    /// Returns true if a single proposal of this kind waits.
+    pub fn has(self, kind: &str) -> bool {
+        self.all.iter().any(|one| one.kind == kind)
+    }
+
+    /// Returns the proposals that need more endorsements. The others wait only for a block.
+    pub fn lacking(self) -> impl Iterator<Item = &'s Pending> {
+        self.all.iter().filter(|one| one.persons.len() < one.required)
+    }
+
+    /// Returns the proposals whose authors still have the right to them.
+    pub fn with_right(self) -> impl Iterator<Item = &'s Pending> {
+        self.all.iter().filter(move |one| one.lost_right(self.admins).is_none())
+    }
+
+    /// Returns the proposals that admins should decide about.
+    pub fn undecided(self) -> impl Iterator<Item = &'s Pending> {
+        self.lacking().filter(move |one| one.lost_right(self.admins).is_none())
     }
 }
 

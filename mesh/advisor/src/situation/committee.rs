@@ -40,7 +40,7 @@ pub struct Member {
     /// True if the hardware belongs to the tenant itself.
     pub own: bool,
     pub is_lessee: bool,
-    /// True if admins declared it lost, whichever other hindrance it has.
+    /// True if admins declared it lost, even if it has another hindrance.
     pub is_lost: bool,
     /// The reason why it does not contribute.
     pub hindrance: Option<Hindrance>,
@@ -194,7 +194,7 @@ impl Committee {
         self.members.iter().filter(|member| is_meant(member)).map(|member| member.node).collect()
     }
 
-    /// Returns the rules by which its members count votes.
+    /// Returns its members' rules for counting votes.
     fn rules(&self) -> agreement::Committee<NodeId> {
         let all = self.members.iter().map(|member| member.node).collect();
         agreement::Committee::new(all, self.faults, self.threshold, &self.nodes(|member| member.is_lost))

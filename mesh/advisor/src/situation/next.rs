@@ -1,7 +1,7 @@
 //! Chooses the next step for a committee that lacks custodians, or has to get others.
 //!
 //! Steps that can be undone come first: nodes return before they are declared lost, and custodians hand over their shares before
-//! recovery holders are asked. [`Step::words`] is the advice, and `keymesh node replace` follows [`Step::action`].
+//! admins need recovery holders. [`Step::words`] is the advice, and `keymesh node replace` follows [`Step::action`].
 
 #[cfg(test)]
 mod tests;
@@ -13,7 +13,7 @@ use keymesh_wire::ids::{NodeId, RootId, StatementId};
 
 use super::{Committee, Hindrance, Member, Operation, Part, RootFacts, Situation};
 
-/// What admins want.
+/// The state that admins want to reach.
 #[derive(Debug, Clone, Copy)]
 pub enum Goal<'g> {
     /// All custodians on which this operation depends can contribute.

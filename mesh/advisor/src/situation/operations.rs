@@ -107,7 +107,7 @@ pub enum Part<'s> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Tolerance {
     pub operation: Operation,
-    /// The number of nodes that can fail together, whichever they are.
+    /// The number of nodes that can fail together, in the worst case.
     pub nodes: usize,
     /// The zones whose loss stops the operation.
     pub stopped_by_zones: Vec<String>,
@@ -165,7 +165,7 @@ impl Situation {
         self.needs(operation).into_iter().find(|need| need.is_short() && !was_short(need))
     }
 
-    /// Returns the number of nodes that can fail while an operation works, whichever they are; `None` if it does not work now.
+    /// Returns the number of nodes that can fail while an operation works, in the worst case; `None` if it does not work now.
     pub fn spare(&self, operation: Operation) -> Option<usize> {
         if operation == Operation::Revocation {
             // Each committee has to lose one more than it can spare.

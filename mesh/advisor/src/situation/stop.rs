@@ -56,7 +56,7 @@ impl Stop {
         }
     }
 
-    /// Says what to do first. `tenant` is the option that selects the tenant, with a leading space, if commands need it.
+    /// Returns the step that has to come first. `tenant` is the option that selects the tenant, with a leading space, if commands need it.
     pub fn remedy(&self, tenant: &str) -> String {
         match self {
             Self::Custodians { first, .. } => format!("first {}", first.words(tenant)),

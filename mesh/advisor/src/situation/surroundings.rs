@@ -73,7 +73,7 @@ impl Hindrance {
     }
 }
 
-/// What the state of a document does not contain.
+/// The facts that the state of a document does not contain.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
     pub now: WallTime,
@@ -81,7 +81,7 @@ pub struct Surroundings {
     pub up: BTreeSet<NodeId>,
     /// The names of the mesh's nodes.
     pub names: BTreeMap<NodeId, String>,
-    /// Why nodes do not answer, as far as that is known.
+    /// The known reasons why nodes do not answer.
     pub reasons: BTreeMap<NodeId, String>,
     /// Custodians that lack their share of a root, as far as that is known.
     pub without_share: BTreeSet<(NodeId, RootId)>,
@@ -147,7 +147,7 @@ impl Surroundings {
         member.is_lessee && member.serves()
     }
 
-    /// Returns the reason why a node contributes nothing to the tenant's releases, whichever shares and tokens it has. Lasting
+    /// Returns the reason why a node contributes nothing to the tenant's releases, regardless of its shares and tokens. Lasting
     /// reasons come first, so that no advice says to start such a node.
     pub(super) fn of_node(&self, state: &TenantState, node: &NodeId) -> Option<Hindrance> {
         let (is_placed, is_up) = (state.nodes.contains_key(node), self.up.contains(node));
@@ -163,7 +163,7 @@ impl Surroundings {
         first.or_else(|| self.hindered.get(node).copied())
     }
 
-    /// Returns the reason why a node cannot contribute as a custodian, whichever shares it has.
+    /// Returns the reason why a node cannot contribute as a custodian, regardless of its shares.
     pub(super) fn of_custodian(&self, state: &TenantState, node: &NodeId) -> Option<Hindrance> {
         let (of_node, lost) = (self.of_node(state, node), state.lost.contains(node).then_some(Hindrance::Lost));
         of_node.filter(|hindrance| hindrance.is_lasting()).or(lost).or(of_node)

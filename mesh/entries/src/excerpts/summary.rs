@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::conditions::{self, CONDITIONS, Check, Condition, Finding};
 use keymesh_advisor::fleets::FleetStatus;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_advisor::situation::{Hindrance, Situation, Surroundings};
 use keymesh_mesh::state::tenant::{Denial, Root};
 use keymesh_mesh::state::{Document, TenantState};
@@ -192,6 +193,7 @@ impl Summary {
             let holders = drill.holders.clone();
             Some(DrillEntry { set: set.holders.clone(), time: drill.time, by: drill.by, holders })
         };
+        let proposals = Tally::of_tenant(tenant);
         let waiting = query.waiting.iter().filter(|(agent, instance)| tenant.denial_of(agent, instance).is_none());
         let machines: BTreeSet<String> = waiting.map(|(_, instance)| instance.clone()).chain(held(tenant)).collect();
         Ok(Self {
@@ -199,8 +201,8 @@ impl Summary {
             revocations: tenant.denials.values().filter(|one| !one.effective).map(|one| unconfirmed(one)).collect(),
             drills: tenant.needed_roots().filter(|root| root.live).filter_map(drill).collect(),
             machines: machines.len(),
-            proposals: tenant.pending.iter().filter(|one| one.persons.len() < one.required).count(),
-            agreed: tenant.pending.iter().filter(|one| one.persons.len() >= one.required).count(),
+            proposals: proposals.lacking().count(),
+            agreed: proposals.entries().len() - proposals.lacking().count(),
             fleets: if query.fleets { FleetStatus::all(tenant, query.now) } else { Vec::new() },
             situation: query.situation.then(|| Situation::of_tenant(tenant, &around)),
         })

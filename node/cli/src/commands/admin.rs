@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use keymesh_admin::admins;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::lockout::Role;
+use keymesh_admin::rules::lockout::Role;
 use keymesh_admin::session::env::Env;
 
 use crate::input::confirm::Consent;

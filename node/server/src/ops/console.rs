@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use keymesh_advisor::access::{Access, Machines, holders, purpose};
 use keymesh_advisor::fleets::Obstacle;
-use keymesh_advisor::former_nodes;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::proposal::Details;
@@ -37,6 +36,7 @@ use crate::clock;
 use crate::node::Node;
 use crate::node::console::{LINK_LIFETIME, Visitor};
 use crate::node::document_query::DocumentQuery;
+use keymesh_advisor::former_nodes::MissingLog;
 use keymesh_entries::changes::Change;
 
 /// Maximum number of entries on a page.
@@ -204,7 +204,7 @@ impl Node {
             .await
     }
 
-    /// Names the former nodes that could release keys in a period, if there are any.
+    /// Returns the former nodes that could release keys in a period.
     ///
     /// # Errors
     /// [`WireError::refused`], [`Code::Unavailable`].
@@ -212,11 +212,11 @@ impl Node {
         &self,
         caller: &Caller,
         period: (WallTime, Option<WallTime>),
-    ) -> Result<Option<String>, WireError> {
+    ) -> Result<Vec<MissingLog>, WireError> {
         self.visible_tenant(caller)?;
         let (to, former) = oneshot::channel();
         let query = DocumentQuery::FormerNodes(self.names_of_nodes(), period, to);
-        Ok(former_nodes::periods(&self.ask_document(caller.tenant.into(), query, former).await?))
+        self.ask_document(caller.tenant.into(), query, former).await
     }
 
     /// Returns the names of nodes and people, for callers who may see the whole tenant.

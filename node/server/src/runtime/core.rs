@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use keymesh_advisor::names;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_client::system::randomness;
 use keymesh_entries::members::MemberProof;
 use keymesh_mesh::archive::Archive;
@@ -21,7 +22,6 @@ use keymesh_mesh::cold_store::ColdStore;
 use keymesh_mesh::custody::message::AuditHead;
 use keymesh_mesh::replica::{Channel, Effect, Input, Replica, Step, Write};
 use keymesh_mesh::state::Document;
-use keymesh_mesh::state::document::awaiting_decision;
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::codec;
 use keymesh_wire::ids::{BlobHash, DocumentId, NodeId};
@@ -278,7 +278,7 @@ impl Core {
         let backup = document.and_then(|document| document.state().backup()).map_or(0, |backup| backup.created.0);
         self.node.metrics.backup_verified.store(backup / 1000, Ordering::Relaxed);
         let mesh = document.and_then(Document::mesh);
-        let proposals = mesh.map_or(0, |mesh| awaiting_decision(&mesh.pending, &mesh.admins));
+        let proposals = mesh.map_or(0, |mesh| Tally::of_mesh(mesh).with_right().count());
         self.node.metrics.operators_proposals.store(proposals as u64, Ordering::Relaxed);
     }
 }

@@ -56,7 +56,7 @@ fn run(life: &mut Life) -> Result<(), Fault> {
         life.must_agree(&cause)?;
         request.end_refusal(life, advice)?;
     }
-    Ok(())
+    request.compare_in_outage(life)
 }
 
 impl Request {
@@ -86,6 +86,28 @@ impl Request {
             let answer = get()?;
             Check::Advice.require(answer.succeeded(), format!("after `keymesh {start}`, {}", answer.failed()))
         })
+    }
+
+    /// Stops as many custodians as releases can spare. `why` has to know whether the others can still count approvals.
+    fn compare_in_outage(&self, life: &mut Life) -> Result<(), Fault> {
+        if life.model.unfinished() > 0 || life.model.roots.len() > 1 {
+            return Ok(());
+        }
+        let Self { machine, key } = self;
+        let spare = life.look("root status")?.value["roots"][0]["committees"][0]["can_be_lost"]["releases"].as_u64();
+        let mut custodians = life.dice.shuffle(life.model.root().custodians.clone());
+        custodians.truncate(spare.unwrap_or_default() as usize);
+        life.may("bob", &format!("approval approve join:{machine} --any --for 1h"))?;
+        life.say(format!("{} lose power, and start again", custodians.join(" and ")));
+        let (id, stopped) = (life.look(&format!("key show {key}"))?.text("/key")?, life.indexes(&custodians));
+        life.net.kill(&stopped);
+        let agent = life.agent_with(machine, &format!("instances/{machine}/agent.toml"));
+        life.soon(|| {
+            let why = life.keymesh("ann").run(["why", &format!("join:{machine}"), key])?;
+            let gets = agent.run(["key", "get", &id, "--reveal"])?.succeeded();
+            Check::Why.require(why.succeeded() == gets, format!("{machine} gets {key}: {gets}, but {}", why.failed()))
+        })?;
+        Ok(life.net.start(&stopped).map(drop)?)
     }
 
     /// Returns the advised command, with values for its placeholders.

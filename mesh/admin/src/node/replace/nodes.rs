@@ -84,7 +84,7 @@ impl Nodes {
         let mut lines =
             vec![format!("remove {} from all tenants and from the mesh", list_words(&names_of(&self.leaving)))];
         if !self.successors.is_empty() {
-            lines.push("These nodes get the tenants and shares, and can read the keys of leased keyrings:".to_owned());
+            lines.push("These nodes get the tenants and shares. They can read the keys of leased keyrings where the old nodes could:".to_owned());
         }
         lines.extend(self.successors.iter().map(|card| format!("  {} in {} ({})", card.name, card.zone, card.node)));
         lines

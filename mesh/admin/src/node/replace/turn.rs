@@ -8,7 +8,7 @@ use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, StatementId};
 
 use crate::report::handover::StepState;
-use crate::report::lockout::{Admins, Role};
+use crate::rules::lockout::{Admins, Role};
 use crate::session::equal_proposal;
 use crate::text::format::{count, list_words};
 use crate::text::names::Names;

@@ -9,7 +9,7 @@ use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Role, RoleRevocation, Scope};
 use keymesh_wire::ids::PrincipalId;
 
-use crate::report::lockout::{Admins, Role as Kind};
+use crate::rules::lockout::{Admins, Role as Kind};
 use crate::session::right::Right;
 use crate::text::format::{count, list_words};
 use crate::text::ids::short;

@@ -7,7 +7,7 @@ use keymesh_wire::body::Body;
 use keymesh_wire::ids::PrincipalId;
 use serde::Serialize;
 
-use crate::report::layout::provider_power;
+use crate::rules::layout::provider_power;
 use crate::text::format::{list_words, printable};
 use crate::text::names::Names;
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::root::OpeningRule;
 use crate::report::fault_tolerance::of_committee;
-use crate::report::layout::open_alone_words;
+use crate::rules::layout::open_alone_words;
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::time::moment;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::report::fault_tolerance::{self, of_committee};
-use crate::report::layout::{choose, open_alone_words, phrase};
-use crate::report::minimal_quorums::node_sets;
+use crate::rules::layout::{choose, open_alone_words, phrase};
+use crate::rules::minimal_quorums::node_sets;
 use crate::text::format::{indent, list_words};
 use crate::text::table::Table;
 use crate::text::view::View;
@@ -236,7 +236,9 @@ pub fn displaced(committees: &[Committee]) -> Vec<String> {
 
 /// Returns the providers that cannot open the root alone.
 pub(crate) fn never_alone(committees: &[Committee]) -> Vec<String> {
-    let alone = providers_that_open_alone(committees);
+    // These sets also count the tenant's own hardware at a provider.
+    let alone = provider_sets_that_open(committees).into_iter().filter(|set| set.len() == 1).flatten();
+    let alone = Vec::from_iter(alone.chain(providers_that_open_alone(committees)));
     let members = committees.iter().flat_map(|committee| &committee.members).filter(|member| !member.own);
     let providers: BTreeSet<&String> = members.map(|member| &member.provider).collect();
     providers.into_iter().filter(|provider| !alone.contains(provider)).cloned().collect()

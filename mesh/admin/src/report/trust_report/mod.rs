@@ -24,7 +24,7 @@ use super::accused::Accused;
 use super::fault_tolerance;
 use super::halts::KnownHalt;
 use super::post_quantum::QuantumReport;
-use crate::report::layout::open_alone_words;
+use crate::rules::layout::open_alone_words;
 use crate::text::Render;
 use crate::text::format::{count, indent, list_words, printable};
 use crate::text::names::Names;

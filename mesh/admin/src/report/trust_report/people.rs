@@ -9,8 +9,8 @@ use keymesh_wire::quorum::majority;
 use serde::Serialize;
 
 use super::single_keys::{SingleKey, irreversible};
-use crate::report::lockout::{Admins, Role};
-use crate::report::minimal_quorums::{PeopleSets, people_sets};
+use crate::rules::lockout::{Admins, Role};
+use crate::rules::minimal_quorums::{PeopleSets, people_sets};
 use crate::text::format::list_words;
 use crate::text::names::Names;
 use crate::text::natural_order::natural_key;

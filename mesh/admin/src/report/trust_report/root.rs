@@ -13,10 +13,10 @@ use super::epochs::{Epoch, EpochAge, epoch_text, epoch_warnings, epochs, open_al
 use super::layout::{displaced, layout_text, layout_warnings, never_alone, stop_releases};
 use crate::report::accused::{Accused, accused};
 use crate::report::hardware_terms::{self, HardwareTermReport};
-use crate::report::layout::{choose, phrase};
-use crate::report::minimal_quorums::node_sets;
 use crate::report::recovery_sets::{RecoverySetReport, recovery_sets};
 use crate::report::replaced_roots::RootDecisions;
+use crate::rules::layout::{choose, phrase};
+use crate::rules::minimal_quorums::node_sets;
 use crate::text::names::Names;
 use crate::text::view::View;
 use keymesh_advisor::situation::Margins;

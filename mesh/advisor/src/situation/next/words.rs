@@ -32,9 +32,9 @@ impl Step {
         };
         match action {
             Action::BringBack { nodes, otherwise } => {
-                let they = if nodes.len() == 1 { "it is" } else { "they are" };
+                let they = if nodes.len() == 1 { "it is" } else { "all of them are" };
                 let otherwise = self.describe(otherwise, tenant, new_committee);
-                format!("{}; only if {they} gone for good, {otherwise}", self.bringing_back(nodes, tenant))
+                format!("{}; if {they} permanently lost, {otherwise}", self.bringing_back(nodes, tenant))
             }
             Action::Reshare { lost, leaving } if lost.is_empty() => {
                 let names = list_words(&self.names(|member| leaving.contains(&member.node)));

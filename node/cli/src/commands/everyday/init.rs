@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::mesh::{self, NewMesh};
-use keymesh_admin::report::lockout::{Admins, Role};
+use keymesh_admin::rules::lockout::{Admins, Role};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::saved::absolute;
 use keymesh_admin::session::{names, signer};

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use clap::{Args, ValueEnum as _};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::lockout::Role;
+use keymesh_admin::rules::lockout::Role;
 use keymesh_admin::session::env::{ChangedDocument, Env};
 use keymesh_admin::session::{names, signer, tenant_lookup};
 use keymesh_admin::text::format::{harmless, list_words};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use keymesh_admin::report::layout::provider_power;
 use keymesh_admin::report::plan::Step;
+use keymesh_admin::rules::layout::provider_power;
 use keymesh_admin::text::format::{list_words, path_text};
 use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode, committee_among};
 use keymesh_wire::body::Placement;

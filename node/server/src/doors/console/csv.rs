@@ -49,7 +49,7 @@ fn as_text(text: &str) -> String {
     let escape = |(place, part): (usize, &str)| {
         let is_plain = match part.trim_start().chars().next() {
             None => true,
-            Some(first) => first.is_alphabetic() || place > 0 && (first.is_numeric() || first == '\''),
+            Some(first) => first.is_alphabetic() || place > 0 && (first.is_numeric() || ['\'', '`'].contains(&first)),
         };
         if is_plain { part.to_owned() } else { format!("'{part}") }
     };

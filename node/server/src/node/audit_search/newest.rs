@@ -1,4 +1,4 @@
-//! The newest requests for keys and refused enrolments in a node's log, for people who page back through the logs of all nodes.
+//! The newest requests for keys and refused enrolments in a node's log, for visitors who page back through the logs of all nodes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -10,13 +10,14 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;
-use keymesh_wire::ids::{KeyId, PrincipalId, TenantId};
+use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, TenantId};
 use keymesh_wire::reason::Reason;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::{Deserialize, Serialize};
 
 use super::{Field, Readable, index_query, term};
 use crate::disk::audit_log::index::{Index, IndexQuery};
+use crate::disk::record_copies::StoredCopy;
 
 /// The records of requests for keys: to a lessee, and to a custodian.
 pub(super) const KINDS: [AuditKind; 2] = [AuditKind::Release, AuditKind::QuorumPartial];
@@ -145,15 +146,34 @@ pub(crate) fn read_newest(
     filter: &RequestFilter,
     readable: &Readable,
 ) -> RequestWindow {
+    read(index, state, (filter, readable), |payload| codec::decode(payload, AuditRecord::LIMIT).ok())
+}
+
+/// Like [`read_newest`], in this node's copies of the records of another one.
+pub(crate) fn read_newest_copies(
+    index: &mut Index,
+    state: &TenantState,
+    wanted: (&RequestFilter, &Readable),
+    writer: NodeId,
+) -> RequestWindow {
+    read(index, state, wanted, |payload| {
+        StoredCopy::from_payload(payload).ok()?.record().filter(|one| one.node == writer)
+    })
+}
+
+fn read(
+    index: &mut Index,
+    state: &TenantState,
+    (filter, readable): (&RequestFilter, &Readable),
+    record_in: impl Fn(&[u8]) -> Option<AuditRecord>,
+) -> RequestWindow {
     let updated = index.update(false);
     let (started, AuditQuery { since, until, .. }) = (Instant::now(), &filter.exact);
     let mut requests: BTreeMap<Decided, Vec<(WallTime, u64)>> = BTreeMap::new();
     let (mut examined, mut skipped, mut lines, mut bytes, mut end) = (0, 0, 0, 0, None);
     let query = requests_query(state.tenant, &[&KINDS[..], &[AuditKind::Enrolment]].concat(), &filter.exact, readable);
     let found = index.find_newest(&query, u64::MAX, |stored| {
-        let Ok(record) = codec::decode::<AuditRecord>(&stored.payload, AuditRecord::LIMIT) else {
-            return ControlFlow::Continue(());
-        };
+        let Some(record) = record_in(&stored.payload) else { return ControlFlow::Continue(()) };
         let (time, number) = (record.time, number_of(&record));
         if until.is_some_and(|until| time >= until) && skipped < MAX_SKIPPED {
             skipped += 1;

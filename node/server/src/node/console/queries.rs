@@ -41,6 +41,8 @@ pub enum Message {
 pub enum Question {
     /// The newest requests for keys.
     Requests(RequestFilter),
+    /// The same in the copies of the records of this former node. The answer is [`Answer::Requests`].
+    Copies(NodeId, RequestFilter),
     /// The number of requests in each hour of the last day.
     Day,
     /// The machines that wait for approvals.

@@ -24,6 +24,7 @@ use super::waiting::shortened;
 use crate::clock;
 use crate::node::Node;
 use crate::node::audit_search::newest::read_newest;
+use crate::node::audit_search::newest::read_newest_copies;
 use crate::node::console::queries::{Answer, Message, Question, Silence};
 use crate::node::console::{MAX_ACCOUNT_CHARACTERS, Visitor};
 use crate::ops::served;
@@ -134,6 +135,13 @@ impl Node {
                 self.record_query(from, visitor, level).await?;
                 let found = self.audit_search.ask(move |index| read_newest(index, tenant.tenant(), &filter, &readable));
                 found.await.map(Answer::Requests)
+            }
+            Question::Copies(writer, filter) => {
+                let readable = readable?;
+                self.record_query(from, visitor, level).await?;
+                let read =
+                    move |index: &mut _| read_newest_copies(index, tenant.tenant(), (&filter, &readable), writer);
+                self.copies_search.ask(read).await.map(Answer::Requests)
             }
             Question::Day => {
                 let (readable, node, now) = (readable?, self.clone(), clock::wall());

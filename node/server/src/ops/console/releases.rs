@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use keymesh_advisor::former_nodes;
 use keymesh_advisor::requests::{Delivery, SAME_REQUEST, SentParts};
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::api::AuditQuery;
@@ -26,12 +27,16 @@ use crate::node::console::queries::{Answer, Question};
 
 /// Maximum number of times that the nodes are queried for one result.
 const MAX_ROUNDS: usize = 20;
+/// Maximum number of former nodes whose copies one round reads.
+const MAX_FORMER_NODES: usize = 8;
 /// Maximum number of zones or machines with a count.
 const MAX_COUNTS: usize = 5;
 
 /// Requests for keys, the newest first.
 #[derive(Debug, Default)]
 pub(crate) struct Releases {
+    /// The former nodes that could release keys in this period, if there are any.
+    pub former: Option<String>,
     pub lines: Vec<Line>,
     /// The time before which there may be more.
     pub next: Option<WallTime>,
@@ -91,9 +96,17 @@ impl Node {
         let unpack = |answer| if let Answer::Requests(window) = answer { Some(window) } else { None };
         let (mut releases, started) = (Releases::default(), Instant::now());
         let seen = Arc::new(self.visible_tenant(&caller_of(visitor))?);
+        let mut former =
+            self.former_logs(&caller_of(visitor), (filter.exact.since.unwrap_or_default(), filter.exact.until)).await?;
         for _ in 0..MAX_ROUNDS {
-            let (windows, missing) = self.ask_nodes(visitor, &Question::Requests(filter.clone()), unpack).await;
+            let (mut windows, missing) = self.ask_nodes(visitor, &Question::Requests(filter.clone()), unpack).await;
             releases.missing.extend(missing);
+            let cut = cut_of(&windows);
+            for log in former.iter().filter(|log| Some(log.until) > cut).take(MAX_FORMER_NODES) {
+                let (copies, _) = self.ask_nodes(visitor, &Question::Copies(log.node, filter.clone()), unpack).await;
+                windows
+                    .extend(copies.into_iter().map(|(_, copies)| (log.node, RequestWindow { broken: None, ..copies })));
+            }
             let (asked, seen) = (filter.exact.clone(), seen.clone());
             let add = move || {
                 let known = releases.lines.len();
@@ -107,7 +120,8 @@ impl Node {
                 break;
             }
         }
-        Ok(releases)
+        former.retain(|log| Some(log.until) >= releases.next);
+        Ok(Releases { former: former_nodes::periods(&former), ..releases })
     }
 
     /// Returns the number of requests in each hour of the last day, or `None` if the visitor may see none.
@@ -167,7 +181,10 @@ fn cut_of(windows: &[(NodeId, RequestWindow)]) -> Option<WallTime> {
 
 /// Notes for the lines from these windows whether enough custodians sent their parts.
 fn mark_incomplete(lines: &mut [Line], windows: &[(NodeId, RequestWindow)], asked: &AuditQuery, state: &TenantState) {
-    let lacks_log = |node: &NodeId| !windows.iter().any(|(from, window)| from == node && window.broken.is_none());
+    // The copies of a former node's records may have gaps.
+    let lacks_log = |node: &NodeId| {
+        !state.nodes.contains_key(node) || !windows.iter().any(|(from, window)| from == node && window.broken.is_none())
+    };
     let start = cut_of(windows).max(asked.since);
     for line in lines {
         let Decided { key, client, refusal, is_shared, task, .. } = &line.decided;

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_advisor::conditions::{BackupProgress, Finding, WantedErasure};
 use keymesh_advisor::natural_order::natural_key;
 use keymesh_advisor::outlook::denied_by;
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_advisor::situation::{Hindrance, Situation, Surroundings};
 use keymesh_advisor::words::shorten_ids;
 use keymesh_entries::changes::Change;
@@ -34,6 +35,7 @@ use self::attention::Item;
 use super::nodes::connected;
 use super::pending::of_operators;
 use super::{Reply, Visit, person};
+use crate::doors::console::fields::link;
 use crate::doors::console::icons::Icon;
 use crate::doors::console::layout::{Banner, Page};
 use crate::doors::console::parts::{ago, clock, counted, message, name, sentence};
@@ -88,9 +90,22 @@ impl Overview<'_> {
     }
 }
 
+/// The visitor's choices, which each link keeps.
+#[derive(Debug, Clone, Copy, Default)]
+struct Shown {
+    is_paused: bool,
+    has_details: bool,
+}
+
+impl Shown {
+    fn link(self) -> String {
+        link("/", &[("refresh", self.is_paused.then_some("off")), ("details", self.has_details.then_some("all"))])
+    }
+}
+
 pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let (node, state, caller) = (&visit.node, visit.state(), visit.caller());
-    let ids = state.pending.iter().take(MAX_PROPOSALS).map(|pending| pending.statement).collect();
+    let ids = Tally::of_tenant(state).entries().iter().take(MAX_PROPOSALS).map(|pending| pending.statement).collect();
     let (status, waiting, day, changes, proposals) = tokio::join!(
         node.status(),
         node.all_waiting(&visit.visitor),
@@ -123,14 +138,16 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
         now: visit.now,
     };
     let items = attention::items(&overview);
-    let (is_paused, has_details) =
-        (visit.fields.text("refresh") == Some("off"), visit.fields.text("details").is_some());
+    let shown = Shown {
+        is_paused: visit.fields.text("refresh") == Some("off"),
+        has_details: visit.fields.text("details").is_some(),
+    };
     let content = html! {
         (halts(&overview))
         div.board {
             div {
                 (decisions(&overview, &waiting, &proposals, of_operators(visit)))
-                (needs_attention(&overview, &items, has_details))
+                (needs_attention(&overview, &items, shown))
                 @if let Ok(changes) = &changes { (what_changed(&overview, changes)) }
             }
             div {
@@ -149,7 +166,7 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let commands = ["status", "root status", "halt status"].map(|words| visit.command(words));
     let refusals =
         day.filter(|(_, missing)| missing.is_empty()).and_then(|(day, _)| chart::only_refusals(&day, visit.now));
-    let banner = banner(answer(&overview, &items).noting(refusals), is_paused, visit.now);
+    let banner = banner(answer(&overview, &items).noting(refusals), shown, visit.now);
     Ok(Reply::Page(Page { banner: Some(banner), ..Page::new("overview", "Overview", commands.into(), content) }))
 }
 
@@ -157,7 +174,8 @@ fn answer(overview: &Overview<'_>, items: &[Item]) -> Answer {
     Answer::of(overview, &items.iter().filter_map(|item| item.condition).collect::<Vec<_>>())
 }
 
-fn banner(Answer { tone, headline, second, notes }: Answer, is_paused: bool, now: WallTime) -> Banner {
+fn banner(Answer { tone, headline, second, notes }: Answer, shown: Shown, now: WallTime) -> Banner {
+    let is_paused = shown.is_paused;
     let content = html! {
         section #releases class={ "verdict " (tone.class()) } {
             (tone.icon())
@@ -169,9 +187,9 @@ fn banner(Answer { tone, headline, second, notes }: Answer, is_paused: bool, now
             p #time {
                 (clock(now))
                 @if is_paused {
-                    span { "Paused. " a href="/" { "Resume" } }
+                    span { "Paused. " a href=(Shown { is_paused: false, ..shown }.link()) { "Resume" } }
                 } @else {
-                    span { "Updates every " (REFRESH_SECONDS) " s. " a href="/?refresh=off" { "Pause" } }
+                    span { "Updates every " (REFRESH_SECONDS) " s. " a href=(Shown { is_paused: true, ..shown }.link()) { "Pause" } }
                 }
             }
         }
@@ -193,7 +211,7 @@ fn decisions(
         undecided.filter(|entry| denied_by(overview.state, entry.agent, entry.key, overview.now).is_empty());
     let disks = BTreeSet::from_iter(waiting.disks.iter().map(|request| &request.machine.instance)).len();
     let machines = undecided.clone().map(|entry| entry.agent).collect::<BTreeSet<_>>().len();
-    let more = overview.state.pending.len().saturating_sub(proposals.len());
+    let more = Tally::of_tenant(overview.state).entries().len().saturating_sub(proposals.len());
     let item = |what: Html, below: Html| {
         html! { li { span.mark.accent { (Icon::Question) } div { p { a href="/pending" { (what) } } p.meta { (below) } } } }
     };
@@ -240,7 +258,7 @@ fn decisions(
     }
 }
 
-fn needs_attention(overview: &Overview<'_>, items: &[Item], has_details: bool) -> Html {
+fn needs_attention(overview: &Overview<'_>, items: &[Item], shown: Shown) -> Html {
     let (details, urgent): (Vec<&Item>, Vec<&Item>) = items.iter().partition(|item| item.is_detail);
     html! {
         section #attention .card {
@@ -250,10 +268,10 @@ fn needs_attention(overview: &Overview<'_>, items: &[Item], has_details: bool) -
             } @else {
                 (attention::list(overview, "warnings", urgent.into_iter()))
             }
-            @if has_details {
+            @if shown.has_details {
                 (attention::list(overview, "details", details.into_iter()))
             } @else if !details.is_empty() {
-                p.meta { a href="/?details=all" { "Details and suggestions (" (details.len()) ")" } }
+                p.meta { a href=(Shown { has_details: true, ..shown }.link()) { "Details and suggestions (" (details.len()) ")" } }
             }
         }
     }

@@ -25,6 +25,7 @@ use crate::doors::console::list::{Column, List, Rows};
 use crate::doors::console::parts::{
     Tone, ago, badge, command, counted, download, gaps, machine, name, sentence, time_in,
 };
+use keymesh_advisor::proposal::list::Tally;
 use keymesh_entries::changes::Change;
 use keymesh_entries::instances;
 use keymesh_entries::paths::key_path;
@@ -70,7 +71,7 @@ pub(super) struct Proposal<'p> {
 
 pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let state = visit.state();
-    let hidden = state.pending.len().checked_sub(MAX_PROPOSALS).filter(|hidden| *hidden > 0);
+    let hidden = Tally::of_tenant(state).entries().len().checked_sub(MAX_PROPOSALS).filter(|hidden| *hidden > 0);
     let hidden = hidden.map(|more| format!("`keymesh pending` shows {}.", counted(more, "more proposal")));
     if visit.fields.is_download() && visit.fields.text("list") == Some("proposals") {
         let rows: Vec<[String; 7]> = proposals(visit).await?.iter().map(proposal_row).collect();
@@ -124,7 +125,7 @@ pub(super) fn of_operators(visit: &Visit) -> Option<String> {
     visit.tenant.whole()?;
     let mesh = visit.node.mesh_state.load();
     let DocumentState::Mesh(mesh) = mesh.as_deref()? else { return None };
-    let number = mesh.pending.iter().filter(|one| one.persons.len() < one.required).count();
+    let number = Tally::of_mesh(mesh).undecided().count();
     (number > 0).then(|| format!("{} {}", counted(number, "proposal"), if number == 1 { "waits" } else { "wait" }))
 }
 
@@ -144,7 +145,7 @@ fn disk(state: &TenantState, request: &DiskRequest) -> Html {
 }
 
 async fn proposals(visit: &Visit) -> Result<Vec<Proposal<'_>>, WireError> {
-    let pending = &visit.state().pending;
+    let pending = Tally::of_tenant(visit.state()).entries();
     if pending.is_empty() {
         return Ok(Vec::new());
     }

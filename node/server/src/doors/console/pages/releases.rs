@@ -79,11 +79,8 @@ pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let mut gaps = visit.missing("The releases of", &releases.missing);
     let damage = |(node, what)| format!("The audit log of {} is damaged: {what}", visit.person(node));
     gaps.extend(releases.broken.iter().map(damage));
-    let period = (releases.next.or(filter.exact.since).unwrap_or_default(), filter.exact.until);
-    gaps.extend(visit.node.former_logs(&visit.caller(), period).await?.map(|nodes| {
-        format!(
-            "The records of former nodes are missing here: {nodes}. `keymesh who` also reads copies and saved logs."
-        )
+    gaps.extend(releases.former.iter().map(|nodes| {
+        format!("The records of former nodes appear only if another node has a copy: {nodes}. `keymesh who` also reads saved logs.")
     }));
     let context = Context { state: visit.state(), node: &|node| visit.person(node), now: visit.now };
     if fields.is_download() {

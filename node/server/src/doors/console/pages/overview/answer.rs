@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::conditions::list::PARTLY_HALTED;
 use keymesh_advisor::conditions::{Condition, Stops};
 use keymesh_advisor::situation::{Operation, Part, Situation};
 use keymesh_wire::ids::NodeId;
@@ -40,12 +41,18 @@ impl Answer {
         let cause = capitalised(
             &sentence.strip_prefix("it ").map_or(sentence.to_owned(), |rest| format!("this tenant {rest}")),
         ) + ".";
+        let is_halted_elsewhere = !overview.state.halts.iter().any(|(_, halt)| halt.is_active(overview.now))
+            && conditions.iter().all(|one| one.stops.is_none() || one.code == PARTLY_HALTED);
         let answer = match worst.and_then(|worst| worst.stops) {
             Some(Stops::All) => Self::new(Tone::Bad, "Machines get no keys.", cause),
             _ if overview.mesh_halt.is_some() => {
                 Self::new(Tone::Bad, "Machines get no keys.", "Operators stopped all key releases.")
             }
             Some(Stops::AfterLeases) => return Self::without_root(overview, too_few(situation).unwrap_or(cause), down),
+            // The visitor's roles show no halt, so it is in another namespace.
+            Some(Stops::Part) if is_halted_elsewhere => {
+                Self::new(Tone::Warn, "Some keys of other namespaces are not released.", cause)
+            }
             Some(Stops::Part) => Self::new(Tone::Bad, "Some keys are not released.", cause),
             // A visitor who sees a part of the tenant gets only the conditions that have lasted for some seconds.
             None => {

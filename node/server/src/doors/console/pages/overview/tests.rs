@@ -143,7 +143,11 @@ fn the_drawing_marks_lost_nodes_and_the_zones_that_must_not_fail() {
 fn halts_warnings_and_what_was_never_tested_are_shown() {
     seen(&halted(WRONG), &[1, 2, 3, 4], &[], |overview| {
         harmless(halts(overview));
-        let shown = harmless(needs_attention(overview, &attention::items(overview), true));
+        let shown = harmless(needs_attention(
+            overview,
+            &attention::items(overview),
+            Shown { has_details: true, is_paused: false },
+        ));
         assert!(shown.contains(&id(5).short()), "the lost node is named at once: {shown}");
         let shown = recovery(overview, &[]).into_string();
         assert!(shown.contains("keymesh backup verify") && shown.contains("keymesh root holders"), "{shown}");
@@ -175,7 +179,7 @@ fn a_removed_node_is_not_to_be_started() {
     seen(&three_of_five(), &[1, 2, 3, 4], &[], |overview| {
         let around = &Surroundings { removed: [id(5)].into(), ..overview.around.clone() };
         let overview = Overview { around, situation: &Situation::of_tenant(overview.state, around), ..*overview };
-        let shown = needs_attention(&overview, &attention::items(&overview), false).into_string();
+        let shown = needs_attention(&overview, &attention::items(&overview), Shown::default()).into_string();
         assert!(shown.contains("Operators removed node") && !shown.contains("start it"), "{shown}");
     });
 }
@@ -192,7 +196,8 @@ fn only_readers_of_the_whole_tenant_see_the_policy_that_locks_machines_out() {
     for is_whole in [true, false] {
         let shown = seen(&state, &[1, 2, 3, 4, 5], &[], |overview| {
             let overview = Overview { is_whole, status, locking_policies, ..*overview };
-            needs_attention(&overview, &attention::items(&overview), true).into_string()
+            needs_attention(&overview, &attention::items(&overview), Shown { has_details: true, is_paused: false })
+                .into_string()
         });
         assert_eq!([locking, other].map(|id| shown.contains(&id.short())), [is_whole, false], "{shown}");
     }
@@ -204,7 +209,7 @@ fn only_readers_of_the_whole_tenant_see_the_machines_with_unformatted_disks() {
     for is_whole in [true, false] {
         let shown = seen(&three_of_five(), &[1, 2, 3, 4, 5], &[], |overview| {
             let overview = Overview { is_whole, unformatted, ..*overview };
-            needs_attention(&overview, &attention::items(&overview), false).into_string()
+            needs_attention(&overview, &attention::items(&overview), Shown::default()).into_string()
         });
         assert_eq!(shown.contains("rack7"), is_whole, "{shown}");
     }

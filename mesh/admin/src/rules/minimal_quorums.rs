@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use keymesh_wire::ids::NodeId;
 use serde::{Serialize, Serializer};
 
-use super::layout::choose;
+use crate::rules::layout::choose;
 use crate::text::format::count;
 use keymesh_advisor::situation::Committee;
 

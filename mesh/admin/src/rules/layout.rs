@@ -11,9 +11,16 @@ use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::limits;
 use keymesh_wire::quorum::ImpossibleCommittee;
 
-use super::fault_tolerance::SMALLEST;
 use crate::error::{AdminError, ErrorKind};
 use crate::text::format::list_words;
+
+/// The smallest layouts that no provider can open alone and that survive the loss of one node.
+pub(crate) const SMALLEST: &str = "\
+The smallest layouts that survive the loss of any one node:
+  three providers  2 of 3, one node at each; any one provider can be lost
+  two providers    3 of 4, two nodes at each; releases need both providers
+  one provider     2 of 3, only if the admins accept that it could open the root alone
+  own hardware     2 of 3, once you declare it: keymesh tenant place NODE --own";
 
 /// The reason why a layout is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
