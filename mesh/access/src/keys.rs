@@ -176,7 +176,8 @@ impl CheckedRequest<'_> {
         };
         let mut unused = Vec::new();
         let refusal = match self.get(first, &mut unused) {
-            Err(error) if is_refused_by_all(&error) => error,
+            // A quorum key is the safer kind, so a node that is unavailable is no reason not to try it.
+            Err(error @ NodePoolError::Refused { .. }) if second == Class::Quorum || is_refused_by_all(&error) => error,
             got => return got,
         };
         let (mut got, basis) = self.get(second, &mut Vec::new()).map_err(|other| match other {

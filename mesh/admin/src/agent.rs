@@ -11,6 +11,7 @@ use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::pins::{self, PinnedRoot, Pins};
 use keymesh_wire::body::{CustodyClass, NodeCard};
 use keymesh_wire::ids::KeyId;
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 use serde_json::json;
 
@@ -222,7 +223,10 @@ impl Render for AgentConfig {
             ));
         }
         if previous.is_none() {
-            lines.push(format!("On a machine without a key: keymesh-agent --config {config} identity new"));
+            lines.push(format!(
+                "On a machine without a key: keymesh-agent --config {} identity new",
+                shell_word(config)
+            ));
         }
         lines.join("\n")
     }

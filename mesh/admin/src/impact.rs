@@ -3,11 +3,12 @@
 //!
 //! The last users come from the audit logs of the nodes that answer. Other nodes may know of more.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
 pub(crate) use keymesh_advisor::proposal::permanent_effect;
+use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::{Body, KeyState, Subject};
 use keymesh_wire::entries::{ClaimEntry, InstanceEntry};
@@ -17,6 +18,7 @@ use keymesh_wire::time::WallTime;
 use crate::error::AdminError;
 use crate::report::old_versions;
 use crate::rules::layout::provider_power;
+use crate::session::audit_log::MAX_SINGLE_KEYS;
 use crate::session::audit_log::releases;
 use crate::session::change_set::{BaseState, ChangeSet};
 use crate::session::env::Env;
@@ -33,12 +35,16 @@ const MAX_LISTED: usize = 8;
 pub const REVOKED: &str = "It gets no more keys, so its volumes do not open after its next restart. Open volumes \
                            stay open, unless the policy of their key says otherwise (@when_revoked).";
 
-/// The releases in a tenant's audit logs, which are read once for all keys of a change.
-pub type Releases = OnceCell<Result<Vec<AuditRecord>, AdminError>>;
+/// The releases of the keys of a change.
+#[derive(Debug, Default)]
+pub struct Releases {
+    single_keys: Cell<usize>,
+    of_tenant: OnceCell<Result<Vec<AuditRecord>, AdminError>>,
+}
 
 /// Describes what is lost with a proposal that nothing undoes.
 pub(crate) fn of_permanent(env: &Env, changes: &ChangeSet, proposal: &Body) -> Vec<String> {
-    of_permanent_with(env, changes, proposal, &Releases::new())
+    of_permanent_with(env, changes, proposal, &Releases::default())
 }
 
 /// Like [`of_permanent`], for one of several proposals.
@@ -104,7 +110,13 @@ pub fn of_key<G: BaseState>(
         ),
     ];
     let user = |record: &AuditRecord| (record.key == Some(*id)).then(|| record.instance.clone())?;
-    let records = read.get_or_init(|| releases(env, changes.doors(), tenant.id(), None));
+    let of =
+        |key| releases(env, changes.doors(), &AuditQuery { tenant: Some(tenant.id()), key, ..AuditQuery::default() });
+    read.single_keys.update(|number| number + 1);
+    let records = match read.single_keys.get() <= MAX_SINGLE_KEYS {
+        true => &of(Some(*id)),
+        false => read.of_tenant.get_or_init(|| of(None)),
+    };
     lines.extend(uses(records, user, "given to", "the available logs contain no release of it"));
     let path = key_path(tenant, id);
     lines.push(match state {
@@ -168,7 +180,8 @@ pub(crate) fn of_subject(
         ));
     }
     if lines.len() > 1 {
-        let records = releases(env, changes.doors(), changes.held.tenant().id(), instance);
+        let (tenant, instance) = (Some(changes.held.tenant().id()), instance.map(str::to_owned));
+        let records = releases(env, changes.doors(), &AuditQuery { tenant, instance, ..AuditQuery::default() });
         let asked = |record: &&AuditRecord| agent.is_none() || record.asker == agent;
         let keys = records.iter().flatten().filter(asked).filter_map(|record| record.key).collect();
         // If their names cannot be loaded, keys are listed by id.

@@ -319,7 +319,7 @@ fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Res
     let notice = if changes.held.tenant().has(Rule::BLOCKS_DECIDE_ERASURES) { ERASURE_NOTICE } else { Millis(0) };
     let text = text.to_owned();
     let draft = Draft::of(env, changes)
-        .impact(move |env, changes| impact::of_key(env, changes, &id, state, &impact::Releases::new()));
+        .impact(move |env, changes| impact::of_key(env, changes, &id, state, &impact::Releases::default()));
     // A restriction should reach all nodes at once.
     Ok(draft.send(NodeSelection::All, move |env, sent| {
         let erased = (state == KeyState::Destroyed).then(|| clock::best(env).plus(DESTROY_DELAY).plus(notice));

@@ -357,6 +357,7 @@ mod tests {
             admins: admins.into_iter().map(|admin| (admin.person.principal, admin)).collect(),
             nodes: BTreeMap::new(),
             pending: Vec::new(),
+            lost_voters: Default::default(),
             quarantined: Vec::new(),
             block: 0,
             voters: BTreeSet::new(),

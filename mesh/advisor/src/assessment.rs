@@ -6,9 +6,10 @@
 mod history;
 mod state;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use keymesh_mesh::state::{Document, DocumentState};
+use keymesh_mesh::view::PolicyCache;
 use keymesh_wire::body::{Body, Issuer, KeyState};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::kinds::EndorsementRule;
@@ -45,6 +46,7 @@ pub struct Case {
     state: Arc<DocumentState>,
     of_history: Vec<Warning>,
     preview: Option<Preview>,
+    policies: Arc<Mutex<PolicyCache>>,
 }
 
 impl Case {
@@ -77,7 +79,13 @@ impl Case {
     /// Prepares a decision in a tenant that was read in part.
     pub fn in_part(tenant: &PartialState, decision: &Body) -> Self {
         let state = Arc::new(DocumentState::Tenant(tenant.assume_loaded().clone()));
-        Self { decisions: vec![decision.clone()], state, of_history: Vec::new(), preview: None }
+        Self {
+            decisions: vec![decision.clone()],
+            state,
+            of_history: Vec::new(),
+            preview: None,
+            policies: Arc::default(),
+        }
     }
 
     fn new(fates: &Fates<'_>, decisions: &[&Body], names: &Names) -> Self {
@@ -86,6 +94,7 @@ impl Case {
             state: fates.document.state().clone(),
             of_history: history::of_decisions(fates, decisions, names),
             preview: None,
+            policies: fates.policies.clone(),
         }
     }
 
@@ -98,11 +107,12 @@ impl Case {
 
     /// Assesses the decisions at the time `now`, or at the time of the last block if that is later.
     pub fn assess(self, now: WallTime) -> Assessment {
-        let Self { decisions, state, of_history: mut warnings, preview } = self;
+        let Self { decisions, state, of_history: mut warnings, preview, policies } = self;
+        let policies = &mut *policies.lock().unwrap_or_else(PoisonError::into_inner);
         let DocumentState::Tenant(tenant) = &*state else { return Assessment { warnings, effects: None } };
         let now = now.max(tenant.last_block);
-        warnings.extend(state::warnings(&state, tenant, &decisions, now));
-        let effects = preview.and_then(|preview| preview.effects(now));
+        warnings.extend(state::warnings(&state, tenant, &decisions, now, policies));
+        let effects = preview.and_then(|preview| preview.effects(now, policies));
         if effects.is_none() {
             warnings.extend(decisions.iter().flat_map(|decision| without_preview(tenant, decision)));
         }

@@ -92,11 +92,10 @@ impl Preview {
     }
 
     /// Compares the states at the time `now`. Returns `None` for the document of a mesh.
-    pub fn effects(&self, now: WallTime) -> Option<Effects> {
-        let mut policies = PolicyCache::new();
-        let before = Arc::new(TenantView::build(&self.before, None, Ciphertexts::default(), &mut policies)?);
+    pub fn effects(&self, now: WallTime, policies: &mut PolicyCache) -> Option<Effects> {
+        let before = Arc::new(TenantView::build(&self.before, None, Ciphertexts::default(), policies)?);
         let after =
-            TenantView::rebuild(&self.after, None, Ciphertexts::default(), &mut policies, Some(&before), |_, _| None);
+            TenantView::rebuild(&self.after, None, Ciphertexts::default(), policies, Some(&before), |_, _| None);
         let after = Arc::new(after?);
         let scopes: BTreeSet<Scope> =
             self.steps.iter().filter_map(|step| affected_scope(before.tenant(), step)).collect();

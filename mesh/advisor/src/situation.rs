@@ -97,7 +97,7 @@ pub struct RootFacts {
     pub is_retired: bool,
     /// The number of its newest holders and their threshold, if it can be recovered.
     holders: Option<(usize, usize)>,
-    /// The statement that named them.
+    /// The newest holders with enough shares for a recovery. They may be earlier ones, or lack the shares of some custodians.
     holder_set: Option<StatementId>,
     /// True if the tenant has other live roots, so that commands have to select this one.
     has_others: bool,

@@ -35,6 +35,9 @@ pub struct MeshState {
     /// The nodes that agree on its blocks.
     #[serde(skip_serializing_if = "is_default")]
     pub voters: BTreeSet<NodeId>,
+    /// The voters that operators declared lost. The others decide without them.
+    #[serde(skip)]
+    pub lost_voters: BTreeSet<NodeId>,
     /// Removed nodes that still vote, because less than half of the operators removed them. They get the mesh's own
     /// document and nothing else.
     #[serde(skip_serializing_if = "is_default")]
@@ -78,6 +81,7 @@ impl MeshState {
             pending: pending(graph, authority),
             quarantined: quarantined(graph, authority),
             block: authority.blocks().number(),
+            lost_voters: &voters & authority.blocks().lost(),
             voters,
             former,
             halt: halts(graph, authority, |_, _| true).into_values().next(),

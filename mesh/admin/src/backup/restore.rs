@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use keymesh_advisor::situation::is_given_up;
+use keymesh_advisor::situation::{Action, Goal, Situation};
 use keymesh_mesh::state::{Document, Restored, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{PrincipalId, RootId, StatementId, TenantId};
@@ -32,6 +33,7 @@ use crate::session::committee::CommitteeText;
 use crate::session::connect::{self, NodeSelection, Reader};
 use crate::session::env::Env;
 use crate::session::freshness;
+use crate::session::holder_set_lookup::NamedSet;
 use crate::session::names::principal_names;
 use crate::session::places::{Place, Places};
 use crate::session::tenant_lookup;
@@ -209,7 +211,7 @@ fn recover_each(
     env.set_tenant_flag(Some(tenant.to_string()));
     let held = connect::tenant_document(env, None, NodeSelection::All)?.held;
     let tenant = held.tenant();
-    let Some((set, named)) = recover::newest_dealt_set(&held.document, tenant, &root) else {
+    let Some((set, named)) = holders_of(env, (&held.document, tenant), &root) else {
         return recover_each(env, restoring, lost, report);
     };
     let (holders, threshold, request) = (holder_names(&named.holders), named.holders.threshold, request_path(set));
@@ -240,6 +242,15 @@ fn recover_each(
             },
         )
     })
+}
+
+/// Returns the holders who recover a root, if that is the next step for one of its committees and their shares are valid.
+fn holders_of<'t>(env: &Env, (document, tenant): (&Document, &'t TenantState), root: &RootId) -> Option<NamedSet<'t>> {
+    let situation = Situation::of_document(tenant, &principal_names(env, tenant), |_| false);
+    let mut steps =
+        (0..tenant.roots[root].committees.len()).filter_map(|place| situation.next(Goal::complete(*root, place)));
+    steps.find(|step| matches!(step.action, Action::Recover(_)))?;
+    recover::newest_dealt_set(document, tenant, root)
 }
 
 /// Returns the committees that the user named, or else the one that all admins get by default.
@@ -297,8 +308,8 @@ fn finish(env: &Env, mut report: RestoreReport, waiting: &WaitingTenants) -> Res
         report.awaited.extend(awaited);
         for root in tenant.lost_roots().map(|root| root.id).filter(|root| !is_given_up(tenant, root)) {
             let requested = report.requests.iter().find(|(id, _)| *id == root).map(|(_, stage)| stage.clone());
-            let other = recover::newest_dealt_set(document, tenant, &root)
-                .map_or(RootStage::NoHolders, |_| RootStage::NotBegun);
+            let other =
+                holders_of(env, (document, tenant), &root).map_or(RootStage::NoHolders, |_| RootStage::NotBegun);
             report.roots.push(RootProgress { tenant: tenant.name.clone(), root, stage: requested.unwrap_or(other) });
         }
     }

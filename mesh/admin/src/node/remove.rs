@@ -153,8 +153,8 @@ fn ensure_others_can_decide(
     // The command reports tenants that it cannot read.
     for (name, read) in tenants.iter().filter_map(|(name, read)| Some((name, read.as_ref().ok()?))) {
         let tenant = read.held.tenant();
-        let removed = Surroundings::of_document(tenant, &principal_names(env, tenant)).removed;
-        let before = Situation::of_tenant(tenant, &Surroundings { removed, ..around.clone() });
+        let known = Surroundings::of_document(tenant, &principal_names(env, tenant));
+        let before = Situation::of_tenant(tenant, &Surroundings { up: around.up.clone(), ..known });
         let operations = before.releases().chain([Operation::OldRelease, Operation::ShareChange]);
         let option = format!(" --tenant {}", shell_word(name));
         if let Some(stop) = Stop::by(&before, &removals, operations) {

@@ -95,7 +95,7 @@ fn endorse_in_documents(
     let (mut losses, mut notes, mut refusals) = (Vec::new(), Vec::new(), BTreeMap::new());
     let mut premature = BTreeSet::new();
     for (changes, mine) in &mut acts {
-        let (releases, ids) = (impact::Releases::new(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
+        let (releases, ids) = (impact::Releases::default(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
         remove::ensure_endorsable(env, &changes.held, &ids)?;
         notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));
         for remaining in lift::remaining(&changes.held.document, &ids) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use keymesh_wire::ids::{DocumentId, MeshId, StatementId, TenantId};
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
@@ -274,7 +275,7 @@ impl Render for BackupReport {
         }
         lines.extend(match (self.complete, self.bytes) {
             (true, Some(_)) if self.is_routine => None,
-            (true, Some(_)) => Some(format!("Next: keymesh backup verify {file} --holder FILE")),
+            (true, Some(_)) => Some(format!("Next: keymesh backup verify {} --holder FILE", shell_word(file))),
             (true, None) => Some(format!("everything in it is intact{}", recorded(self))),
             (false, _) => {
                 Some("WARNING: the backup is not complete; keep the last complete one, and create another".to_owned())
@@ -295,7 +296,7 @@ impl Render for RestoredNode {
             "{}\n\n{}\nWhen all new nodes run, each operator and admin runs: keymesh restore {} …",
             backup.text(view),
             node.text(view),
-            node.invite
+            shell_word(&node.invite)
         )
     }
 

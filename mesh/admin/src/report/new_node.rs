@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use keymesh_wire::ids::{MeshId, NodeId};
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use crate::text::Render;
@@ -39,7 +40,7 @@ impl Render for NewNode {
             format!("  {config}  its configuration"),
             format!("  {key}  its key; keep it on this machine"),
             format!("  {invite}  for the operators who admit it"),
-            format!("Next: {start}keymesh run --config {config}"),
+            format!("Next: {start}keymesh run --config {}", shell_word(config)),
         ];
         lines.join("\n")
     }

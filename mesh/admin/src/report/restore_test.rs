@@ -3,6 +3,7 @@
 use keymesh_mesh::recovery::{DrillResult, HolderRequest};
 use keymesh_mesh::state::Document;
 use keymesh_wire::ids::RootId;
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 use super::backup::BackupReport;
@@ -162,15 +163,17 @@ impl Render for RestoreTest {
         if let Some(TestRequest { tenant, holders, threshold, file, .. }) = &self.request {
             lines.push(format!(
                 "\nThe recovery holders of tenant {tenant} are not tested yet. {file} asks them to open a key that was made \
-                 for this test. Let at least {threshold} of {} answer it, offline:\n  keymesh holder open {file}",
-                list_words(holders)
+                 for this test. Let at least {threshold} of {} answer it, offline:\n  keymesh holder open {}",
+                list_words(holders),
+                shell_word(file)
             ));
             lines.extend(self.further_requests.iter().map(|TestRequest { root, holders, threshold, file, .. }| {
                 let holders = list_words(holders);
-                format!("Keys also need root {root}. Let at least {threshold} of {holders} answer:\n  keymesh holder open {file}")
+                format!("Keys also need root {root}. Let at least {threshold} of {holders} answer:\n  keymesh holder open {}", shell_word(file))
             }));
             lines.push(format!(
-                "Then evaluate the answers:\n  keymesh backup test --request {file} --answers ANSWER ..."
+                "Then evaluate the answers:\n  keymesh backup test --request {} --answers ANSWER ...",
+                shell_word(file)
             ));
         }
         if !self.untested.is_empty() {

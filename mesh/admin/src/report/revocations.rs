@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::trust_report::layout_of;
 use crate::text::Render;
 use crate::text::format::list_words;
+use crate::text::format::printable;
 use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::text::time::{distance, moment};
@@ -139,7 +140,7 @@ impl RevocationStatus {
             short(&self.statement),
             self.by,
             distance(now, self.time),
-            self.reason,
+            printable(&self.reason),
         );
         let stored = match self.effective_since {
             Some(since) => {

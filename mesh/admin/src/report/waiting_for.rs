@@ -81,7 +81,8 @@ impl WaitingFor {
             }
             ResharingStep::Votes => format!("{needed} of the {all} custodians have to agree; {so_far}"),
         };
-        let advice = match next.filter(|_| *at != ResharingStep::NewKeys) {
+        // Before the first custodian has acted, nothing shows which ones are away.
+        let advice = match next.filter(|_| *at != ResharingStep::NewKeys && !have.is_empty()) {
             Some(next) => next.words(""),
             None => format!("check that {who} can work, or repeat the command with other nodes"),
         };

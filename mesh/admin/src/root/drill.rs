@@ -13,6 +13,7 @@ use keymesh_mesh::recovery::{DrillResult, HolderRequest, HolderTask, choose_deal
 use keymesh_mesh::state::Document;
 use keymesh_wire::body::{Body, DrillPassed, HolderSet};
 use keymesh_wire::ids::StatementId;
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
@@ -147,9 +148,10 @@ impl Render for DrillRequest {
     fn text(&self, _: &View) -> String {
         let Self { holders, threshold, request, .. } = self;
         format!(
-            "{request} is ready. Let at least {threshold} of {} answer it, offline:\n  keymesh holder open {request}\nThen \
-             evaluate the answers:\n  keymesh root drill ANSWER ... --request {request}",
-            list_words(holders)
+            "{request} is ready. Let at least {threshold} of {} answer it, offline:\n  keymesh holder open {word}\nThen \
+             evaluate the answers:\n  keymesh root drill ANSWER ... --request {word}",
+            list_words(holders),
+            word = shell_word(request)
         )
     }
 }

@@ -19,6 +19,7 @@ use keymesh_mesh::state::tenant::Root;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef, HolderSet, HolderSharing, Reshare};
 use keymesh_wire::ids::{NodeId, RootId, StatementId};
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::time::{Millis, WallTime};
 use serde::Serialize;
 use serde_json::json;
@@ -92,7 +93,7 @@ pub fn request(env: &mut Env, recover: Recovery) -> Result<Procedure, AdminError
     let open: Vec<(&u8, &CommitteeText)> = places.iter().zip(&recover.to).filter(|one| !is_done(one)).collect();
     let former = open.iter().flat_map(|(place, _)| &root.committees[usize::from(**place)].spec.members);
     let former: BTreeSet<NodeId> = former.copied().collect();
-    let successors: Vec<String> = open.iter().flat_map(|(_, text)| text.nodes.clone()).collect();
+    let successors = Vec::from_iter(open.iter().map(|(_, text)| *text));
     let advice = if tenant.nodes.keys().all(|node| former.contains(node)) { LAST_NODES_ANSWER } else { ANSWERS };
     replace_lost::declare(env, changes, &former, &successors, advice)?.and_then(
         env,
@@ -451,9 +452,10 @@ fn requested(
         Some(request) => ChangeOutcome::with_own_status(
             sent,
             format!(
-                "{request} is ready. Let {threshold} of {} answer it, offline:\n  keymesh holder open {request}\nThen submit \
-                 the answers, together or one by one:\n  keymesh root recover ANSWER ... --request {request}",
-                list_words(holders)
+                "{request} is ready. Let {threshold} of {} answer it, offline:\n  keymesh holder open {word}\nThen submit \
+                 the answers, together or one by one:\n  keymesh root recover ANSWER ... --request {word}",
+                list_words(holders),
+                word = shell_word(request)
             ),
         ),
     };

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_mesh::state::authority::Rule;
-use keymesh_mesh::state::{Document, TenantState};
+use keymesh_mesh::state::{Document, MeshState, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec, EpochRef};
 use keymesh_wire::ids::{NodeId, StatementId};
 use keymesh_wire::statement::CheckedStatement;
@@ -16,6 +16,8 @@ use super::ensure_usable;
 use crate::error::AdminError;
 use crate::plan::{Draft, Procedure};
 use crate::report::outcome::{ChangeOutcome, SentReport, StatementStatus};
+use crate::rules::layout;
+use crate::rules::layout::LayoutError;
 use crate::rules::layout::with_obstacles;
 use crate::session::change_set::{ChangeSet, status_of};
 use crate::session::committee::CommitteeText;
@@ -28,7 +30,7 @@ use crate::text::ids::short;
 use crate::text::names::Names;
 use crate::upgrade;
 use crate::warning::WarningKind;
-use keymesh_advisor::situation::Committee;
+use keymesh_advisor::situation::{Committee, Member};
 
 /// Returns what an earlier declaration that one of these custodians is lost still waits for.
 fn pending_declaration(changes: &ChangeSet, lost: &[NodeId]) -> Option<String> {
@@ -78,7 +80,7 @@ pub fn prepare(
     // A fenced or removed custodian cannot help to replace itself.
     let cannot_help = |node: &NodeId| tenant.cloned.contains(node) || names.is_removed(node);
     let advice = if gone.iter().any(cannot_help) { "Stop it permanently first" } else { ANSWERS };
-    let declaration = declare(env, changes, &gone, &to.nodes, advice)?;
+    let declaration = declare(env, changes, &gone, &[to], advice)?;
     for rival in rivals.iter().map(short) {
         env.warn(WarningKind::EarlierReshare, format_args!(
             "admins agreed on the reshare {rival} earlier, and it can complete first once the loss is declared. With --wait, this \
@@ -131,12 +133,13 @@ pub fn declare(
     env: &Env,
     mut changes: ChangeSet,
     gone: &BTreeSet<NodeId>,
-    successors: &[String],
+    committees: &[&CommitteeText],
     if_it_answers: &str,
 ) -> Result<Procedure<Option<ChangeOutcome>>, AdminError> {
     let mesh = env.mesh_document()?;
     let tenant = changes.held.tenant();
     let names = principal_names(env, tenant);
+    let successors = Vec::from_iter(committees.iter().flat_map(|committee| &committee.nodes));
     let unknown: Vec<NodeId> = gone.difference(&tenant.lost).copied().collect();
     if !unknown.is_empty() {
         // The reshare refuses these, too, but by then the declaration cannot be undone.
@@ -164,6 +167,9 @@ pub fn declare(
         if names::placed_node(tenant, &names, text).is_err() {
             new.push(names::node(mesh.mesh(), text)?.clone());
         }
+    }
+    if !unknown.is_empty() {
+        committees.iter().try_for_each(|committee| ensure_possible(tenant, (&names, mesh.mesh()), committee))?;
     }
     if unknown.is_empty() && new.is_empty() {
         return Ok(Procedure::Done(None));
@@ -193,6 +199,31 @@ pub fn declare(
         let placed: Vec<NodeId> = new.iter().map(|card| card.node).collect();
         Ok(Procedure::Done(Some(proposed(sent.report(), &unknown, &placed, &done))))
     }))
+}
+
+/// Returns an error if no root could get this committee, once its nodes are placed.
+fn ensure_possible(
+    tenant: &TenantState,
+    (names, mesh): (&Names, &MeshState),
+    text: &CommitteeText,
+) -> Result<(), AdminError> {
+    let mut members = Vec::new();
+    for name in &text.nodes {
+        let placed = match names::placed_node(tenant, names, name) {
+            Ok(node) => tenant.nodes[&node].clone(),
+            Err(_) => placement(names::node(mesh, name)?, true),
+        };
+        members.push(Member::new(placed.node, name.clone(), Some(&placed)));
+    }
+    let nodes = members.iter().map(|member| member.node).collect();
+    let spec = CommitteeSpec { members: nodes, threshold: text.threshold, faults: text.faults };
+    let committee =
+        Committee { members, threshold: spec.threshold.into(), faults: spec.faults.into(), is_frozen: false };
+    match layout::check(&[spec], &[committee], &tenant.accepted_providers) {
+        // Another committee of the root can keep that provider out.
+        Err(LayoutError::OneProvider { .. }) if tenant.roots.values().any(|root| root.committees.len() > 1) => Ok(()),
+        checked => Ok(checked?),
+    }
 }
 
 /// Returns the outcome of `keymesh root reshare --lost` if these statements have to take effect first. `done` describes

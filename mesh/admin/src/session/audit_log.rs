@@ -14,8 +14,9 @@ use keymesh_mesh::state::MeshState;
 use keymesh_wire::api::{AuditEntry, AuditPage, AuditQuery};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::error::Code;
-use keymesh_wire::ids::{MeshId, NodeId, TenantId};
+use keymesh_wire::ids::{MeshId, NodeId};
 use keymesh_wire::sign::Signer;
+use keymesh_wire::time::WallTime;
 
 use crate::error::{AdminError, ErrorKind, without_address};
 use crate::session::connect;
@@ -24,6 +25,10 @@ use crate::text::names::Names;
 
 /// Maximum number of records in memory, for all nodes together: about a gigabyte.
 const MAX_RECORDS: usize = 1_000_000;
+/// Maximum number of keys whose records are read one by one. For more, a single query is faster.
+pub(crate) const MAX_SINGLE_KEYS: usize = 20;
+/// Number of records of one node after which [`gather_first`] ends the period.
+const SLICE_RECORDS: usize = 50_000;
 
 /// The records of one node.
 #[derive(Debug)]
@@ -47,6 +52,7 @@ pub struct Pages {
 
 impl Pages {
     /// Creates a valid log with only these records.
+
     #[cfg(test)]
     pub fn of(node: NodeId, records: Vec<AuditEntry>) -> Self {
         let head = records.last().map_or(0, |last| last.sequence);
@@ -73,13 +79,22 @@ pub struct Gathered {
     pub copied: Vec<Copied>,
     /// Nodes whose log of copies has a broken chain, and the position.
     pub damaged: BTreeMap<NodeId, String>,
+    /// The end of the period that was read, if it is before that of the query.
+    pub ends_early: Option<WallTime>,
 }
 
 impl Gathered {
     /// Creates the responses of nodes that all answered.
     #[cfg(test)]
     pub fn of(nodes: Vec<Pages>) -> Self {
-        Self { nodes, silent: BTreeMap::new(), refused: Vec::new(), copied: Vec::new(), damaged: BTreeMap::new() }
+        Self {
+            nodes,
+            silent: BTreeMap::new(),
+            refused: Vec::new(),
+            copied: Vec::new(),
+            damaged: BTreeMap::new(),
+            ends_early: None,
+        }
     }
 
     /// Adds the tenant's nodes that refused or were not queried to those that did not answer, because their records are
@@ -166,22 +181,44 @@ pub(crate) fn placed_doors_in(env: &Env, mesh: Option<&MeshState>, tenant: &Part
 /// # Errors
 /// If no node answers, or if there are too many records for this machine's memory.
 pub fn gather(env: &Env, doors: &[Door], asked: &AuditQuery) -> Result<Gathered, AdminError> {
-    gather_as(env, env.mesh()?, &*env.signer()?, doors, asked)
+    let most = MAX_RECORDS / doors.len().max(1);
+    gather_up_to(env, (env.mesh()?, &*env.signer()?), doors, asked, most)?.map_err(|_| too_many(most))
 }
 
-/// Like [`gather`], for a mesh and a key that are not those of the user.
+/// Like [`gather`], for a mesh and a key that need not be the user's. If there are many records, it reads only the start of the
+/// period, up to [`Gathered::ends_early`].
 ///
 /// # Errors
-/// As [`gather`].
-pub(crate) fn gather_as(
+/// As [`gather`]; for too many records only if they have the same time.
+pub(crate) fn gather_first(
     env: &Env,
-    mesh: MeshId,
-    signer: &dyn Signer,
+    reader: (MeshId, &dyn Signer),
     doors: &[Door],
     asked: &AuditQuery,
 ) -> Result<Gathered, AdminError> {
+    let (mut part, limit) = (asked.clone(), MAX_RECORDS / doors.len().max(1));
+    let mut most = SLICE_RECORDS.min(limit);
+    loop {
+        match gather_up_to(env, reader, doors, &part, most)? {
+            Ok(gathered) => {
+                return Ok(Gathered { ends_early: part.until.filter(|_| part.until != asked.until), ..gathered });
+            }
+            Err(cut) if cut > part.since.unwrap_or_default() => part.until = Some(cut),
+            Err(_) if most < limit => most = limit,
+            Err(_) => return Err(too_many(most)),
+        }
+    }
+}
+
+/// Reads at most this many records of each node. If there are more, the inner error is a time before which fewer are.
+fn gather_up_to(
+    env: &Env,
+    (mesh, signer): (MeshId, &dyn Signer),
+    doors: &[Door],
+    asked: &AuditQuery,
+    most: usize,
+) -> Result<Result<Gathered, WallTime>, AdminError> {
     let tenant = asked.tenant.ok_or_else(AdminError::no_tenant)?;
-    let most = MAX_RECORDS / doors.len().max(1);
     // Read all copies before the logs, so that every copied record is in its log, unless it was lost.
     let with_copies = connect::query_all(env, doors, |door| {
         let mut session = connect::open_session(env, door, mesh, signer, tenant)?;
@@ -210,12 +247,16 @@ pub(crate) fn gather_as(
         errors.extend(refused.into_iter().map(|(_, error)| error));
         return Err(AdminError::no_node_succeeded("no node showed its audit log", errors));
     }
-    if nodes.iter().any(|pages| pages.cut) || copies.iter().any(|kept| kept.is_cut) {
-        return Err(too_many(most));
+    let of_logs = nodes.iter().filter(|pages| pages.cut).map(|pages| &pages.records);
+    let cut = of_logs.chain(copies.iter().filter(|kept| kept.is_cut).map(|kept| &kept.records));
+    if let Some(time) =
+        cut.map(|records| records.get(most - 1).map(|entry| entry.record.time).unwrap_or_default()).min()
+    {
+        return Ok(Err(time));
     }
     let damaged = copies.iter().filter_map(|kept| Some((kept.keeper, kept.broken.clone()?))).collect();
     let copied = copies::missing(&nodes, copies);
-    Ok(Gathered { nodes, silent, refused, copied, damaged })
+    Ok(Ok(Gathered { nodes, silent, refused, copied, damaged, ends_early: None }))
 }
 
 fn too_many(most: usize) -> AdminError {
@@ -223,17 +264,12 @@ fn too_many(most: usize) -> AdminError {
         .hint("limit the time with --since and --until, or filter by --instance, --key or --decision")
 }
 
-/// Returns all releases of keys in the logs of the nodes that answer; with `instance`, only those to this instance.
+/// Returns the matching releases of keys in the logs of the nodes that answer.
 ///
 /// # Errors
-/// If no node answers.
-pub fn releases(
-    env: &Env,
-    doors: &[Door],
-    tenant: TenantId,
-    instance: Option<&str>,
-) -> Result<Vec<AuditRecord>, AdminError> {
-    let asked = AuditQuery { tenant: Some(tenant), instance: instance.map(str::to_owned), ..AuditQuery::default() };
+/// As [`gather`].
+pub fn releases(env: &Env, doors: &[Door], asked: &AuditQuery) -> Result<Vec<AuditRecord>, AdminError> {
+    let asked = AuditQuery { outcome: Some(Outcome::Allowed), ..asked.clone() };
     Ok(gather(env, doors, &asked)?.into_records().filter(is_release).collect())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keymesh_advisor::situation::losses::{Loss, Row, Survives};
-use keymesh_advisor::situation::{Basis, Goal, Observations, Situation, Surroundings};
+use keymesh_advisor::situation::{Basis, Observations, Situation, Surroundings};
 use keymesh_mesh::state::{DocumentState, TenantState};
 use keymesh_wire::body::Body;
 use keymesh_wire::ids::{DocumentId, TenantId};
@@ -116,17 +116,16 @@ fn warn_of_unchecked_tenants(env: &Env, nodes: &[NodeReport], checked: &BTreeSet
 
 /// Warns about custodians that operators have removed from the mesh.
 pub(crate) fn warn_of_removed_custodians(env: &Env, tenant: &TenantState, names: &Names) {
-    let situation = Situation::of_document(tenant, names, |_| false);
     for root in tenant.kept_roots() {
-        for (place, committee) in root.committees.iter().enumerate() {
-            let mut leaving = BTreeSet::from_iter(committee.spec.members.iter().copied());
-            leaving.retain(|node| names.is_removed(node) && !tenant.lost.contains(node));
-            let next = situation.next(Goal::Replace { root: root.id, place, leaving: &leaving });
-            if let Some(next) = next.filter(|_| !leaving.is_empty()) {
-                let (removed, root, next) = (list_words(&names.sorted(&leaving)), short(&root.id), next.words(""));
-                let warning = format!("{removed} left the mesh, and can no longer help to open {root}; {next}");
-                env.warn(WarningKind::LostRedundancy, warning);
-            }
+        let custodians = BTreeSet::from_iter(root.committees.iter().flat_map(|committee| &committee.spec.members));
+        let removed =
+            names.sorted(custodians.into_iter().filter(|node| names.is_removed(node) && !tenant.lost.contains(node)));
+        if !removed.is_empty() {
+            let (removed, root) = (list_words(&removed), short(&root.id));
+            let warning = format!(
+                "{removed} left the mesh, and can no longer help to open {root}; `keymesh root status` names the next step"
+            );
+            env.warn(WarningKind::LostRedundancy, warning);
         }
     }
 }

@@ -132,9 +132,11 @@ pub fn node<'a>(mesh: &'a MeshState, text: &str) -> Result<&'a NodeCard, AdminEr
                 "admitted nodes: {}",
                 if mesh.nodes.is_empty() { "none yet".to_owned() } else { known() }
             ));
-            Err(match Tally::of_mesh(mesh).has("admit-node") {
-                true => missing.hint("admissions wait until other operators approve them: see `keymesh pending`"),
-                false => missing,
+            let proposals = Tally::of_mesh(mesh);
+            Err(match (proposals.lacking().any(|one| one.kind == "admit-node"), proposals.has("admit-node")) {
+                (true, _) => missing.hint("admissions wait until other operators approve them: see `keymesh pending`"),
+                (false, true) => missing.hint("agreed admissions wait for the mesh's voters: see `keymesh status`"),
+                (false, false) => missing,
             })
         }
         several => Err(ambiguous("node", text, several.iter().map(|card| card.node.to_string()))),

@@ -35,8 +35,9 @@ pub(super) fn warnings(
     tenant: &TenantState,
     decisions: &[Body],
     now: WallTime,
+    policies: &mut PolicyCache,
 ) -> Vec<Warning> {
-    let view = LazyCell::new(|| TenantView::build(state, None, Ciphertexts::default(), &mut PolicyCache::new()));
+    let view = LazyCell::new(|| TenantView::build(state, None, Ciphertexts::default(), policies));
     let mut warnings = foreign_certificates(decisions);
     for decision in decisions {
         match decision {

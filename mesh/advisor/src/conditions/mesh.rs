@@ -34,7 +34,7 @@ pub(super) fn silent_nodes(mesh: &MeshState, around: &Surroundings) -> Option<St
 pub(super) fn stuck_changes(mesh: &MeshState, around: &Surroundings) -> Option<String> {
     let situation = Situation::of_mesh(mesh, around);
     let Need { able, needed, .. } = situation.shortfall(Operation::RightsChange).filter(|_| mesh.block > 0)?;
-    let missing = around.name_all(mesh.voters.difference(&around.up));
+    let missing = around.name_all((&mesh.voters - &mesh.lost_voters).difference(&around.up));
     Some(format!("{able} of {} answer, and {needed} are needed; missing: {missing}", count(mesh.voters.len(), "voter")))
 }
 

@@ -5,7 +5,9 @@ use super::*;
 use crate::test_tenant::{NOW, TestTenant, folded};
 
 fn effects(tenant: &TestTenant, steps: &[Body]) -> Effects {
-    Preview::of(&folded(&tenant.tenant), steps.to_vec()).and_then(|preview| preview.effects(NOW)).expect("steps")
+    Preview::of(&folded(&tenant.tenant), steps.to_vec())
+        .and_then(|preview| preview.effects(NOW, &mut PolicyCache::new()))
+        .expect("steps")
 }
 
 #[test]

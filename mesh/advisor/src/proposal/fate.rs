@@ -9,8 +9,10 @@ mod words;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 
 use keymesh_mesh::state::Document;
+use keymesh_mesh::view::PolicyCache;
 use keymesh_wire::body::{Body, Ending, Loan, OwnerChange, Role, Scope, Target, VersionEnd};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::{EndorsementRule, Order};
@@ -131,11 +133,13 @@ pub struct Fates<'d> {
     pub(crate) document: &'d Document,
     /// The statements that write each object, whether they have taken effect or not.
     writers: OnceCell<BTreeMap<Object, Vec<usize>>>,
+    /// The parsed policies, which the assessments of all proposals share.
+    pub(crate) policies: Arc<Mutex<PolicyCache>>,
 }
 
 impl<'d> Fates<'d> {
     pub fn of(document: &'d Document) -> Self {
-        Self { document, writers: OnceCell::new() }
+        Self { document, writers: OnceCell::new(), policies: Arc::default() }
     }
 
     pub fn fate(&self, id: &StatementId) -> Fate {

@@ -26,7 +26,7 @@ impl Situation {
         let voters = mesh.voters.iter().map(|node| Member::new(*node, around.name(node), None));
         let nodes = voters.chain(mesh.nodes.values().chain(mesh.former.values()).map(Member::of_mesh)).map(|member| {
             let hindrance = (!around.up.contains(&member.node)).then_some(Hindrance::Silent);
-            (member.node, Member { hindrance, ..member })
+            (member.node, Member { hindrance, is_lost: mesh.lost_voters.contains(&member.node), ..member })
         });
         Self {
             subject: format!("mesh {}", mesh.name),
@@ -139,7 +139,7 @@ impl RootFacts {
             is_replaced: root.replaced_by.is_some(),
             is_retired: root.retired,
             holders: set.map(|(_, set)| (set.holders.holders.len(), set.holders.threshold.into())),
-            holder_set: set.map(|(id, _)| *id),
+            holder_set: tenant.dealt_sets(root).max_by_key(|(id, set)| (set.named, **id)).map(|(id, _)| *id),
             has_others: tenant.live_roots().any(|other| other.id != root.id),
         }
     }

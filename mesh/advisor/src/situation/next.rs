@@ -1,7 +1,7 @@
 //! Chooses the next step for a committee that lacks custodians, or has to get others.
 //!
 //! Steps that can be undone come first: nodes return before they are declared lost, and custodians hand over their shares before
-//! admins need recovery holders. [`Step::words`] is the advice, and `keymesh node replace` follows [`Step::action`].
+//! admins need recovery holders. [`Step::words`] is the advice, and `node replace` and `restore` follow [`Step::action`].
 
 #[cfg(test)]
 mod tests;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use keymesh_wire::ids::{NodeId, RootId, StatementId};
 
-use super::{Committee, Hindrance, Member, Operation, Part, RootFacts, Situation};
+use super::{Committee, Hindrance, Member, Operation, Part, Purpose, RootFacts, Situation};
 
 /// The state that admins want to reach.
 #[derive(Debug, Clone, Copy)]
@@ -34,25 +34,26 @@ impl Goal<'_> {
 pub struct Step {
     pub action: Action,
     committee: Committee,
-    /// The root and its recovery holders, if commands have to name them because the tenant has other roots.
+    /// The root, if commands have to name it because the tenant has others.
     root: Option<RootId>,
-    holder_set: Option<StatementId>,
+    /// The number of working nodes of the tenant that could take a seat.
+    spare_nodes: usize,
     /// The committee's index, if the root has several.
     place: Option<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// End the hindrances of these custodians. `otherwise` applies if they never return.
-    BringBack { nodes: BTreeSet<NodeId>, otherwise: Box<Self> },
+    /// End the hindrances of these custodians. `otherwise` applies if those of them that are absent never return.
+    BringBack { nodes: BTreeSet<NodeId>, otherwise: Option<Box<Self>> },
     /// Declare the `lost` custodians lost, and give the seats of the `leaving` ones, which include them, to other nodes.
     Reshare { lost: BTreeSet<NodeId>, leaving: BTreeSet<NodeId> },
-    /// Move the last keys away from a replaced root, and retire it.
+    /// Retire a replaced root.
     FinishReplacement,
     /// Move the keys to a new root, because this one is frozen.
     ReplaceRoot,
-    /// Let the recovery holders give the root to other nodes of the tenant.
-    Recover,
+    /// Let this set of recovery holders give the root to other nodes of the tenant.
+    Recover(StatementId),
     /// Restore the mesh on new nodes, because no other node could take over in a recovery.
     Restore,
     /// Nothing can move the root any more.
@@ -64,12 +65,15 @@ impl Situation {
     pub fn next(&self, goal: Goal<'_>) -> Option<Step> {
         match goal {
             Goal::Repair(operation) => {
-                let mut needs = self.needs(operation);
-                needs.sort_by_key(super::Need::spare);
-                needs.iter().find_map(|need| match need.part {
-                    Part::Committee(root, place) => self.step(root, place, &BTreeSet::new()),
+                // The losses of a committee that votes also fence the custodians of other roots, so causes come first.
+                let needs = self.needs(operation).into_iter().chain(self.needs(Operation::RightsChange));
+                let mut committees = Vec::from_iter(needs.filter_map(|need| match need.part {
+                    Part::Committee(root, place) => Some((root, place)),
                     _ => None,
-                })
+                }));
+                committees
+                    .sort_by_key(|(root, place)| root.committees[*place].repaired().spare(Operation::ShareChange));
+                committees.into_iter().find_map(|(root, place)| self.step(root, place, &BTreeSet::new()))
             }
             Goal::Replace { root, place, leaving } => {
                 self.step(self.roots.iter().find(|facts| facts.id == Some(root))?, place, leaving)
@@ -83,7 +87,7 @@ impl Situation {
             action: self.action(root, committee, leaving)?,
             committee: committee.clone(),
             root: root.id.filter(|_| root.has_others),
-            holder_set: root.holder_set.filter(|_| root.has_others),
+            spare_nodes: self.others(committee).filter(|node| node.hindrance.is_none()).count(),
             place: (root.committees.len() > 1).then_some(place),
         })
     }
@@ -94,45 +98,64 @@ impl Situation {
         }
         let leaving = committee.nodes(|member| member.is_out() || leaving.contains(&member.node));
         let ailing = committee.nodes(|member| member.hindrance.is_some() && !leaving.contains(&member.node));
-        let reshare = |lost, leaving| match root.is_replaced && committee.can_reshare() {
-            true => Action::FinishReplacement,
-            false => Action::Reshare { lost, leaving },
-        };
-        let (returning, otherwise) = if committee.can_reshare() {
-            // The new committee keeps those that stay, and enough of its members have to take their shares.
-            let is_ready = committee.members.len() - ailing.len() >= committee.quorum().to_open_safely();
-            if is_ready && !leaving.is_empty() {
-                return Some(reshare(BTreeSet::new(), leaving));
+        // The new committee keeps those that stay, and enough of its members have to take their shares.
+        let is_ready = committee.members.len() - ailing.len() >= committee.quorum().to_open_safely();
+        let nodes = match committee.can_reshare() {
+            true if is_ready && !leaving.is_empty() => {
+                return Some(Action::reshare(root, committee, BTreeSet::new(), leaving));
             }
-            if ailing.is_empty() {
-                return None;
-            }
-            (ailing.clone(), reshare(BTreeSet::new(), &leaving | &ailing))
-        } else {
-            let lost = committee.nodes(|member| !member.votes() && !member.is_lost);
-            let otherwise = match committee.declaring(&lost).can_reshare() {
-                true => reshare(lost, &leaving | &ailing),
-                false => self.recovery(root, committee),
-            };
-            (committee.worth_bringing_back(), otherwise)
+            true => ailing,
+            false => committee.worth_bringing_back(),
         };
-        Some(match returning.is_empty() {
-            true => otherwise,
-            false => Action::BringBack { nodes: returning, otherwise: Box::new(otherwise) },
-        })
+        let otherwise = self.without_absent(root, committee, leaving);
+        if nodes.is_empty() { otherwise } else { Some(Action::BringBack { nodes, otherwise: otherwise.map(Box::new) }) }
+    }
+
+    /// Returns the action if no absent custodian returns. Those that run can be repaired, so none of them counts as lost.
+    fn without_absent(&self, root: &RootFacts, committee: &Committee, mut leaving: BTreeSet<NodeId>) -> Option<Action> {
+        let repaired = committee.repaired();
+        leaving.extend(repaired.nodes(|member| member.hindrance.is_some()));
+        let lost = repaired.nodes(|member| !repaired.can_reshare() && !member.votes() && !member.is_lost);
+        match repaired.declaring(&lost).can_reshare() {
+            true => (!leaving.is_empty()).then(|| Action::reshare(root, &repaired, lost, leaving)),
+            false => Some(self.recovery(root, committee)),
+        }
+    }
+
+    /// Returns the tenant's nodes that are not in a committee.
+    fn others<'s>(&'s self, committee: &'s Committee) -> impl Iterator<Item = &'s Member> {
+        self.nodes().filter(|node| committee.members.iter().all(|member| member.node != node.node))
     }
 
     fn recovery(&self, root: &RootFacts, committee: &Committee) -> Action {
-        let is_custodian = |node: &Member| committee.members.iter().any(|member| member.node == node.node);
-        match (root.holders, self.nodes().any(|node| !node.is_out() && !is_custodian(node))) {
+        match (root.holder_set, self.others(committee).any(|node| !node.is_out())) {
             (None, _) => Action::GiveUp,
-            (Some(_), true) => Action::Recover,
+            (Some(set), true) => Action::Recover(set),
             (Some(_), false) => Action::Restore,
         }
     }
 }
 
+impl Action {
+    /// Returns a reshare, unless finishing the replacement of the root frees the custodians without one.
+    fn reshare(root: &RootFacts, committee: &Committee, lost: BTreeSet<NodeId>, leaving: BTreeSet<NodeId>) -> Self {
+        match root.is_replaced && root.purpose == Purpose::Nothing && committee.can_reshare() {
+            true => Self::FinishReplacement,
+            false => Self::Reshare { lost, leaving },
+        }
+    }
+}
+
 impl Committee {
+    /// Returns the committee after the repair of all members that run.
+    fn repaired(&self) -> Self {
+        let mut repaired = self.clone();
+        for member in &mut repaired.members {
+            member.hindrance.take_if(|hindrance| !hindrance.is_lasting() && *hindrance != Hindrance::Silent);
+        }
+        repaired
+    }
+
     /// Returns the custodians whose return would allow a reshare, or at least releases. Those that admins or operators sent away
     /// may have been stolen, so they are included only if the others are too few.
     fn worth_bringing_back(&self) -> BTreeSet<NodeId> {

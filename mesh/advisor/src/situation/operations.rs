@@ -220,8 +220,10 @@ impl Situation {
                 needs.extend(self.writers(1));
             }
             Operation::RightsChange if !self.voters.is_empty() => {
-                let able = self.nodes().filter(|node| self.voters.contains(&node.node) && node.serves()).count();
-                needs.push(Need { part: Part::Voters, able, needed: Quorum::of_voters(self.voters.len()).to_agree() });
+                let remaining = || self.nodes().filter(|node| self.voters.contains(&node.node) && !node.is_lost);
+                // After a declared loss, all remaining voters may agree instead.
+                let needed = Quorum::of_voters(self.voters.len()).to_agree().min(remaining().count().max(1));
+                needs.push(Need { part: Part::Voters, able: remaining().filter(|node| node.serves()).count(), needed });
             }
             _ => {}
         }

@@ -15,7 +15,9 @@ const MAX_CONCURRENT: usize = 2;
 #[derive(Debug)]
 pub(crate) struct Entries {
     /// Permits for searches, each of which may examine many entries.
-    pub turns: Semaphore,
+    pub turns: Arc<Semaphore>,
+    /// The permit for assessing a proposal for the console. That can take seconds, which no command may have to wait for.
+    pub assessment: Arc<Semaphore>,
     /// Cached custody proofs, with the admins and roots of that time. Building one requires all statements, which takes
     /// long, and it changes only with the admins and roots.
     pub custody: Mutex<BTreeMap<TenantId, (Trust, Arc<CustodyProof>)>>,
@@ -29,7 +31,8 @@ pub type Trust = (Vec<AdminEntry>, Vec<RootEntry>);
 impl Default for Entries {
     fn default() -> Self {
         Self {
-            turns: Semaphore::new(MAX_CONCURRENT),
+            turns: Arc::new(Semaphore::new(MAX_CONCURRENT)),
+            assessment: Arc::new(Semaphore::new(1)),
             custody: Mutex::default(),
             shows_false_publics: AtomicBool::new(false),
         }

@@ -11,6 +11,7 @@ use keymesh_mesh::state::departures::Standing;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::DocumentStatus;
 use keymesh_wire::ids::TenantId;
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::time::{BootTime, Millis};
 
 use super::missed_releases::MissedReleases;
@@ -181,7 +182,7 @@ impl Health {
         if view.members.contains_key(&view.me) {
             return None;
         }
-        let invite = self.invite.display();
+        let invite = shell_word(&self.invite.to_string_lossy());
         let admit = match self.invite.exists() {
             true => format!("an operator of the mesh admits it with: keymesh node admit {invite}"),
             false => "write an invite with `keymesh node invite`, and let an operator admit it".to_owned(),

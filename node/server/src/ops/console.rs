@@ -199,9 +199,13 @@ impl Node {
         caller: &Caller,
         ids: Vec<StatementId>,
     ) -> Result<Vec<(Change, Details)>, WireError> {
-        let proposals = self.proposals(caller, ids).await?.into_iter();
-        self.search(move || proposals.map(|(change, details)| (change, details.finish_at(clock::wall()))).collect())
-            .await
+        let mut assessed = Vec::new();
+        // One at a time, so that the work ends soon after a visitor has left the page.
+        for (change, details) in self.proposals(caller, ids).await? {
+            assessed
+                .push((change, super::in_turn(&self.entries.assessment, || details.finish_at(clock::wall())).await?));
+        }
+        Ok(assessed)
     }
 
     /// Returns the former nodes that could release keys in a period.

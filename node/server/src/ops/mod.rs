@@ -22,6 +22,7 @@ mod read;
 mod release;
 mod renew;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -31,6 +32,7 @@ use keymesh_mesh::replica::Input;
 use keymesh_wire::api::Submitted;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::time::Millis;
+use tokio::sync::Semaphore;
 
 use crate::node::allowance::Allowance;
 use crate::node::{Node, unavailable};
@@ -76,7 +78,15 @@ impl Node {
 
     /// Runs a search on a separate thread, so that it does not delay the threads that serve connections.
     async fn search<T: Send + 'static>(&self, search: impl FnOnce() -> T + Send + 'static) -> Result<T, WireError> {
-        let _turn = self.entries.turns.acquire().await.map_err(|_| unavailable())?;
-        tokio::task::spawn_blocking(search).await.map_err(|_| unavailable())
+        in_turn(&self.entries.turns, search).await
     }
+}
+
+/// Runs long work on a separate thread, with a permit. It keeps the permit until it ends, even if the caller stops waiting.
+async fn in_turn<T: Send + 'static>(
+    turns: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, WireError> {
+    let turn = turns.clone().acquire_owned().await.map_err(|_| unavailable())?;
+    tokio::task::spawn_blocking(move || (work(), turn).0).await.map_err(|_| unavailable())
 }

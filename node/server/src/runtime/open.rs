@@ -11,7 +11,6 @@ use std::{panic, thread};
 
 use keymesh_advisor::conditions::lacks_a_share;
 use keymesh_client::system::random_bytes;
-use keymesh_mesh::custody::memory::CustodianMemory;
 use keymesh_mesh::replica::Stored;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::codec;
@@ -27,7 +26,7 @@ use super::core::Disk;
 use super::recover::{Loaded, kept_stores, open_store};
 use crate::clock;
 use crate::config::Config;
-use crate::disk::audit_log::{Options, Records, log_id};
+use crate::disk::audit_log::{AuditLog, Options, log_id};
 use crate::disk::error::DiskError;
 use crate::disk::{Batch, DataDir, Family, OpenedCiphertexts, RedbStore, Slots, Store, record_copies};
 use crate::forward::{self, Forwarding};
@@ -118,7 +117,15 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
     metrics.statements.store(statements as u64, std::sync::atomic::Ordering::Relaxed);
     let custodian = Custodian::new(config.clock_max_difference);
     let id = log_id(&config.mesh, &identity.principal());
-    let log = data.audit_log(&Options { queue: config.limits.request_queue, ..Options::new(id) })?;
+    let (options, lockouts, now) =
+        (Options { queue: config.limits.request_queue, ..Options::new(id) }, Lockouts::default(), clock::wall());
+    // Receipts, used approvals and hourly counts come from the log, so the node must not serve before it has read them.
+    let log = AuditLog::open_reading(&data.audit_dir(), &options, &mut |payload| {
+        if let Ok(record) = codec::decode::<AuditRecord>(payload, AuditRecord::LIMIT) {
+            custodian.memory.load_record(&record, now);
+            lockouts.note(&record, || None);
+        }
+    })?;
     if let Some(torn) = log.torn_tail() {
         let (file, offset) = (torn.file.display(), torn.offset);
         tracing::warn!(
@@ -126,8 +133,6 @@ pub fn open_with(config: Config, key: &NodeKey) -> Result<Opened, RuntimeError> 
              lost"
         );
     }
-    let lockouts = Lockouts::default();
-    recall(&data.audit_dir(), id, &custodian.memory, &lockouts)?;
     let (forwarders, forwarding) = forward::begin(&config.forward, &config.name, &metrics, data.path(), log.head().seq);
     let mut audit = Auditor::new(log, data.audit_dir(), id, forwarders, metrics.clone());
     audit.lockouts = lockouts;
@@ -234,17 +239,6 @@ fn read_shares(slots: &Slots, stored: &mut Stored, warnings: &mut Vec<Warning>) 
                 warnings.push(Warning::lasting(error.to_string(), |node| lacks_a_share(&node.view())));
             }
             Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-fn recall(dir: &Path, id: [u8; 32], memory: &CustodianMemory, lockouts: &Lockouts) -> Result<(), DiskError> {
-    let now = clock::wall();
-    for record in Records::open(dir, id, None)? {
-        if let Ok(record) = codec::decode::<AuditRecord>(&record?.payload, AuditRecord::LIMIT) {
-            memory.load_record(&record, now);
-            lockouts.note(&record, || None);
         }
     }
     Ok(())

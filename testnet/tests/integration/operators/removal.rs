@@ -26,7 +26,7 @@ fn removing_nodes_checks_the_only_tenant_although_the_context_lacks_it() {
     assert!(said.contains("tenant acme cannot spare one node") && said.contains("n3 holds a share"), "{said}");
     let status = fixture.run_among(&[0, 1], &admin, 0, "root status --as @people/admin.key");
     assert_eq!(status["roots"][0]["committees"][0]["can_be_lost"]["releases"], 0, "n3 still runs: {status}");
-    assert!(status["command_warnings"].to_string().contains("2 of n1 n2 NODE"), "{status}");
+    assert!(status["roots"][0]["committees"][0]["next"].to_string().contains("2 of n1 n2 NODE"), "{status}");
 
     for (line, reason) in [
         ("node remove n2", "too few custodians of tenant acme"),
@@ -73,7 +73,7 @@ fn removing_nodes_names_unchecked_tenants_and_counts_all_removed_custodians() {
     assert_eq!(report["roots"][0]["custodians_no_longer_placed"], json!(["aws-2", "gcp-2"]), "{report}");
 
     // A reshare would wait forever for the votes of the removed nodes.
-    assert!(status["command_warnings"].to_string().contains("--lost aws-2 gcp-2"), "{status}");
+    assert!(status["roots"][0]["committees"][0]["next"].to_string().contains("--lost aws-2 gcp-2"), "{status}");
     for operator in ["founder", "admin"] {
         fixture.run_among(&running, &net.cli_as(operator), 0, "mesh lost aws-2 gcp-2");
     }

@@ -14,11 +14,14 @@ use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::html::{Event, Mark};
-use crate::error::AdminError;
-use crate::session::audit_log::{Gathered, Pages, gather};
+use crate::error::{AdminError, ErrorKind};
+use crate::session::audit_log::{Gathered, Pages, gather_first};
 use crate::session::env::{Door, Env};
 use crate::text::format::{count, list_words, printable};
 use crate::text::names::Names;
+
+/// Maximum number of requests in memory: about a gigabyte.
+const MAX_REQUESTS: usize = 2_000_000;
 
 /// An instance's request for a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +78,18 @@ struct Log {
 }
 
 impl Log {
+    /// Returns the logs that were read for all parts of a period so far, with the worst state of each.
+    fn in_all(earlier: Option<Vec<Self>>, next: &[Pages]) -> Vec<Self> {
+        let Some(earlier) = earlier else { return next.iter().map(Self::of).collect() };
+        let combined = |log: Self| {
+            let later = Self::of(next.iter().find(|pages| pages.node == log.node)?);
+            let broken = log.broken.or(later.broken);
+            let whole_since = log.whole_since.or(later.whole_since).filter(|_| broken.is_none());
+            Some(Self { broken, whole_since, ..log })
+        };
+        earlier.into_iter().filter_map(combined).collect()
+    }
+
     fn of(pages: &Pages) -> Self {
         let broken = (!pages.is_whole()).then(|| pages.broken.clone().unwrap_or_default());
         let first = || pages.records.first().map(|entry| entry.record.time);
@@ -105,7 +120,7 @@ impl RequestLog {
     /// Reads the logs of all nodes of the tenant that answer.
     ///
     /// # Errors
-    /// Like [`gather`].
+    /// Like [`gather_first`], or if the requests are too many for the memory.
     pub fn read(
         env: &Env,
         doors: &[Door],
@@ -115,7 +130,7 @@ impl RequestLog {
         asked: RequestFilter,
     ) -> Result<Self, AdminError> {
         Self::collect(tenant, since, asked, |query| {
-            let mut gathered = gather(env, doors, query)?;
+            let mut gathered = gather_first(env, (env.mesh()?, &*env.signer()?), doors, query)?;
             gathered.add_saved(env, tenant, query)?;
             gathered.expect_from(tenant, names);
             Ok(gathered)
@@ -134,23 +149,34 @@ impl RequestLog {
     ) -> Result<Self, AdminError> {
         let RequestFilter { instance, key, launcher, until, history } = asked;
         let mut query = AuditQuery { tenant: Some(tenant.tenant), instance, key, launcher, ..AuditQuery::default() };
-        let (mut ledger, mut records) = (Self::default(), Vec::<AuditRecord>::new());
+        let (mut ledger, mut merged) = (Self::default(), MergedRequests::new());
+        let has_begun = |time: WallTime| time >= since;
+        let has_ended = |time: WallTime| until.is_some_and(|until| time >= until);
         // The parts for one request can be recorded on both sides of the period's start or end.
         for (kind, margin) in [(AuditKind::Release, Millis(0)), (AuditKind::QuorumPartial, SAME_REQUEST)] {
             query.kind = Some(kind);
-            query.since = Some(WallTime(since.0.saturating_sub(history.0.max(margin.0))));
             query.until = until.map(|until| until.plus(margin));
-            let gathered = gather(&query)?;
-            ledger.silent = gathered.silent.keys().cloned().collect();
-            ledger.copied += gathered.copied.len();
-            ledger.logs = gathered.nodes.iter().map(Log::of).collect();
-            records.extend(gathered.into_records());
+            let (mut next, mut logs) = (Some(WallTime(since.0.saturating_sub(history.0.max(margin.0)))), None);
+            while next.is_some() {
+                query.since = next;
+                let gathered = gather(&query)?;
+                next = gathered.ends_early;
+                ledger.silent.extend(gathered.silent.keys().cloned());
+                ledger.copied += gathered.copied.len();
+                logs = Some(Log::in_all(logs, &gathered.nodes));
+                let mut records = Vec::from_iter(gathered.into_records());
+                records.retain(|one| one.outcome == Outcome::Allowed || (has_begun(one.time) && !has_ended(one.time)));
+                merge(&mut merged, records);
+                if merged.len() > MAX_REQUESTS {
+                    let what = format!("the period has more than {MAX_REQUESTS} requests");
+                    return Err(AdminError::new(ErrorKind::TooManyRecords, what)
+                        .hint("choose a shorter one, or one key or machine"));
+                }
+            }
+            ledger.logs = logs.unwrap_or_default();
         }
-        let has_begun = |time: WallTime| time >= since;
-        let has_ended = |time: WallTime| until.is_some_and(|until| time >= until);
-        records
-            .retain(|record| record.outcome == Outcome::Allowed || (has_begun(record.time) && !has_ended(record.time)));
-        let mut requests = together(records, tenant, |node, time| ledger.lacks_log(node, time));
+        ledger.silent = Vec::from_iter(BTreeSet::from_iter(std::mem::take(&mut ledger.silent)));
+        let mut requests = judge(merged, tenant, |node, time| ledger.lacks_log(node, time));
         requests.retain(|request| !has_ended(request.time));
         let begin = requests.partition_point(|request| !has_begun(request.time));
         ledger.requests = requests.split_off(begin);
@@ -271,6 +297,10 @@ impl Merged {
 
     fn add(&mut self, record: AuditRecord) {
         let known = &mut self.request;
+        // A refusal from an earlier part of the period does not describe a request that a node allowed.
+        if record.outcome == Outcome::Allowed && known.delivery == Delivery::Refused && self.senders.is_empty() {
+            (known.time, self.task, self.wait) = (record.time, record.task.clone(), wait_of(&record));
+        }
         match (record.outcome, record.kind == AuditKind::QuorumPartial) {
             (Outcome::Allowed, true) => _ = self.senders.insert(record.node),
             (Outcome::Allowed, false) => known.delivery = Delivery::Released,
@@ -286,17 +316,19 @@ impl Merged {
     }
 }
 
-/// Merges the records of each request. `lacks_log` selects the nodes whose record from a time may be missing.
-fn together(
-    mut records: Vec<AuditRecord>,
-    tenant: &TenantState,
-    lacks_log: impl Fn(&NodeId, WallTime) -> bool,
-) -> Vec<Request> {
+/// The requests by their agent, id and key.
+type MergedRequests = BTreeMap<(Option<PrincipalId>, RequestId, Option<KeyId>), Merged>;
+
+/// Adds records to their requests.
+fn merge(merged: &mut MergedRequests, mut records: Vec<AuditRecord>) {
     records.sort_by_cached_key(|record| (record.outcome == Outcome::Refused, record.time));
-    let mut merged: BTreeMap<(Option<PrincipalId>, RequestId, Option<KeyId>), Merged> = BTreeMap::new();
     for record in records {
         merged.entry((record.asker, record.request, record.key)).or_insert_with(|| Merged::begin(&record)).add(record);
     }
+}
+
+/// Returns the requests with their results. `lacks_log` selects the nodes whose record from a time may be missing.
+fn judge(merged: MergedRequests, tenant: &TenantState, lacks_log: impl Fn(&NodeId, WallTime) -> bool) -> Vec<Request> {
     let mut merged: Vec<Merged> = merged.into_values().collect();
     merged.sort_by_key(|one| one.request.time);
     let mut waits = BTreeSet::new();

@@ -18,7 +18,7 @@ use serde::Serialize;
 use self::holdings::Holdings;
 use super::request_log::{Request, RequestFilter, RequestLog};
 use crate::error::{AdminError, ErrorKind};
-use crate::session::audit_log::{gather_as, placed_doors_in};
+use crate::session::audit_log::{gather_first, placed_doors_in};
 use crate::session::author::with_departed;
 use crate::session::clock;
 use crate::session::env::{Door, Env};
@@ -173,7 +173,7 @@ impl UsageReport {
             // A request counts in the month of its first record.
             let asked = RequestFilter { until: Some(end), history: SAME_REQUEST, ..RequestFilter::default() };
             RequestLog::collect(tenant, begin, asked, |query| {
-                let mut gathered = gather_as(env, source.mesh, source.signer(), &doors, query)?;
+                let mut gathered = gather_first(env, (source.mesh, source.signer()), &doors, query)?;
                 gathered.add_saved(env, tenant, query)?;
                 gathered.expect_from(tenant, &names);
                 Ok(gathered)

@@ -138,6 +138,7 @@ impl Gathered {
     pub(crate) fn add_saved(&mut self, env: &Env, tenant: &PartialState, asked: &AuditQuery) -> Result<(), AdminError> {
         let has_files = env.context_path().is_ok_and(|context| context.with_extension(DIRECTORY).exists());
         let Some(mesh) = has_files.then(|| env.mesh_document().ok()).flatten() else { return Ok(()) };
+        let asked = &AuditQuery { until: self.ends_early.or(asked.until), ..asked.clone() };
         let mut saved = removals(&mesh.document);
         saved.retain(|node, _| {
             let is_read = self.nodes.iter().any(|pages| pages.node == *node);

@@ -39,7 +39,7 @@ fn members(states: &[State]) -> Vec<Member> {
 fn tenant(states: &[State], threshold: usize, faults: usize) -> Situation {
     let mut tenant =
         Situation::of_layout(&[Committee { members: members(states), threshold, faults, is_frozen: false }]);
-    (tenant.roots[0].id, tenant.roots[0].holders) = (Some(ROOT), Some((3, 2)));
+    (tenant.roots[0].id, tenant.roots[0].holder_set) = (Some(ROOT), Some(StatementId::from_bytes([5; 32])));
     tenant
 }
 
@@ -77,7 +77,15 @@ fn follow(mut tenant: Situation, mut leaving: BTreeSet<NodeId>, do_nodes_return:
         };
         let committee = &mut tenant.roots[0].committees[0];
         let action = match step.action {
-            Action::BringBack { otherwise, .. } if !do_nodes_return => *otherwise,
+            // Nodes that run can always be repaired.
+            Action::BringBack { nodes, otherwise } if !do_nodes_return => {
+                let running = &nodes & &committee.nodes(|member| !member.is_out() && member.hindrance != Some(Silent));
+                match otherwise.filter(|_| running.is_empty()) {
+                    Some(otherwise) => *otherwise,
+                    None if running.is_empty() => panic!("no advice for absent nodes: {committee:?}"),
+                    None => Action::BringBack { nodes: running, otherwise: None },
+                }
+            }
             action => action,
         };
         let repaired = match action {
@@ -150,17 +158,30 @@ fn nodes_that_were_sent_away_return_only_if_the_others_are_too_few() {
 }
 
 #[test]
+fn custodians_that_are_fenced_by_the_losses_of_another_root_are_not_given_up() {
+    let mut both = tenant(&[None, None, Some(Fenced), Some(Fenced), Some(Silent)], 3, 1);
+    let step = both.next(Goal::Repair(Operation::BlindRelease)).expect("a step").words("");
+    assert!(!step.contains("--lost") && !step.contains("restore"), "{step}");
+    let old = tenant(&[None, None, Some(Silent), Some(Silent), Some(Silent)], 3, 1).roots.remove(0);
+    both.roots.push(RootFacts { id: Some(RootId::from_bytes([3; 32])), purpose: Purpose::Nothing, ..old });
+    let step = both.next(Goal::Repair(Operation::BlindRelease)).expect("a step").words("");
+    assert!(step.starts_with("start n3, n4 and n5;"), "{step}");
+}
+
+#[test]
 fn each_step_has_its_command() {
     let words = |tenant: &Situation| next(tenant, &BTreeSet::new()).expect("a step").words(" --tenant acme");
     let five = |states: [State; 3], faults| tenant(&[&[None, None], &states[..]].concat(), 3, faults);
     let closed = five([Some(Silent), Some(Silent), Some(Lost)], 1);
     let [mut with_other_node, mut without_holders, mut frozen, mut replaced] = [(); 4].map(|()| closed.clone());
     with_other_node.nodes.insert(who("n6"), Member::new(who("n6"), "n6".into(), None));
-    (with_other_node.roots[0].has_others, with_other_node.roots[0].holder_set) =
-        (true, Some(StatementId::from_bytes([5; 32])));
-    without_holders.roots[0].holders = None;
+    without_holders.roots[0].holder_set = None;
     (frozen.roots[0].committees[0].is_frozen, frozen.roots[0].has_others) = (true, true);
-    replaced.roots[0] = RootFacts { is_replaced: true, ..five([None, None, Some(Removed)], 1).roots.remove(0) };
+    replaced.roots[0] = RootFacts {
+        is_replaced: true,
+        purpose: Purpose::Nothing,
+        ..five([None, None, Some(Removed)], 1).roots.remove(0)
+    };
     assert_snapshot!(
         "next-steps",
         words(&five([None, None, Some(Silent)], 1)),

@@ -31,19 +31,34 @@ impl Step {
             names => format!("make sure that no copy of {} ever runs again, and ", list_words(&names)),
         };
         match action {
-            Action::BringBack { nodes, otherwise } => {
-                let they = if nodes.len() == 1 { "it is" } else { "all of them are" };
-                let otherwise = self.describe(otherwise, tenant, new_committee);
-                format!("{}; if {they} permanently lost, {otherwise}", self.bringing_back(nodes, tenant))
-            }
-            Action::Reshare { lost, leaving } if lost.is_empty() => {
-                let names = list_words(&self.names(|member| leaving.contains(&member.node)));
-                format!("replace {names} with {}", reshare("", leaving))
+            Action::BringBack { nodes, otherwise: None } => self.bringing_back(nodes, tenant),
+            Action::BringBack { nodes, otherwise: Some(otherwise) } => {
+                let absent = self.names(|member| nodes.contains(&member.node) && (member.is_out() || !may_run(member)));
+                let (first, otherwise) = (self.bringing_back(nodes, tenant), self.describe(otherwise, tenant, new_committee));
+                match &absent[..] {
+                    [] => format!("{first}; then {otherwise}"),
+                    [one] => format!("{first}; if {one} is permanently lost, {otherwise}"),
+                    all => format!("{first}; if {} are all permanently lost, {otherwise}", list_words(all)),
+                }
             }
             Action::Reshare { lost, leaving } => {
-                let names = self.names(|member| lost.contains(&member.node));
-                let command = reshare(&format!("--lost {} ", names.join(" ")), leaving);
-                format!("{}declare {} lost with {command}", stop_first(lost.clone()), list_words(&names))
+                let [lost_names, names] = [lost, leaving].map(|nodes| self.names(|member| nodes.contains(&member.node)));
+                let first = match lost.is_empty() {
+                    true => format!("replace {} with {}", list_words(&names), reshare("", leaving)),
+                    false => {
+                        let command = reshare(&format!("--lost {} ", lost_names.join(" ")), leaving);
+                        format!("{}declare {} lost with {command}", stop_first(lost.clone()), list_words(&lost_names))
+                    }
+                };
+                // Admitting and placing nodes can need further steps, which that command names.
+                match new_committee.is_none() && self.spare_nodes < leaving.len() {
+                    true => format!(
+                        "{first}; the tenant has too few other nodes for that, so operators start with `keymesh node replace {} \
+                         --with INVITE...`",
+                        names.join(" ")
+                    ),
+                    false => first,
+                }
             }
             Action::FinishReplacement => {
                 format!("see what still needs the replaced root with `keymesh root replace --status{tenant}`")
@@ -54,12 +69,22 @@ impl Step {
                     "replace the frozen root with `keymesh root replace {root}--to \"T of NODE ...\" --same-holders{tenant}`"
                 )
             }
-            Action::Recover => format!(
-                "{}recover the root with `keymesh root recover --to \"T of NODE ...\"{}{}{tenant}`",
-                stop_first(self.committee.nodes(|member| !member.is_lost)),
-                self.holder_set.map(|set| format!(" --set {}", short(&set))).unwrap_or_default(),
-                root_options::text(None, self.place),
-            ),
+            Action::Recover(set) => {
+                let running = list_words(&self.names(|member| !member.is_lost && may_run(member)));
+                let preparation = match running.is_empty() {
+                    true => String::new(),
+                    false => format!(
+                        "test the holders with `keymesh root drill{tenant}`, and move all other roots and tenants away from \
+                         {running}; then stop {running} without erasing any disk, and "
+                    ),
+                };
+                format!(
+                    "{preparation}recover the root with `keymesh root recover --to \"T of NODE ...\" --set {}{}{tenant}`; machines \
+                     that know none of the new nodes then need `keymesh-agent update-nodes`",
+                    short(set),
+                    root_options::text(None, self.place),
+                )
+            }
             Action::Restore => {
                 "erase no node, and restore the mesh on new ones with the recovery holders; see `keymesh restore --help`"
                     .to_owned()

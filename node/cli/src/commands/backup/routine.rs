@@ -12,6 +12,7 @@ use keymesh_admin::session::env::Env;
 use keymesh_admin::session::snapshot::Source;
 use keymesh_admin::text::Render;
 use keymesh_wire::name::new_name;
+use keymesh_wire::printable::shell_word;
 
 use crate::commands::everyday::Steps;
 use crate::commands::holder;
@@ -70,9 +71,10 @@ pub fn run(env: &Env, routine: &Routine) -> Result<Output, AdminError> {
             }
             steps.add("verified", output);
         }
-        None => {
-            steps.note(format!("NOT CHECKED, because no holder's key is here. With one: keymesh backup verify {file}"))
-        }
+        None => steps.note(format!(
+            "NOT CHECKED, because no holder's key is here. With one: keymesh backup verify {}",
+            shell_word(file)
+        )),
     }
     if let Some(key) = online {
         steps.note(format!(

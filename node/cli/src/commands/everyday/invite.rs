@@ -14,6 +14,7 @@ use keymesh_admin::text::format::{harmless, list_words};
 use keymesh_admin::{admins, role};
 use keymesh_wire::ids::{MeshId, TenantId};
 use keymesh_wire::name::new_name;
+use keymesh_wire::printable::shell_word;
 
 use super::Steps;
 use super::approve::{self, Approve};
@@ -90,10 +91,11 @@ pub fn invite(env: &mut Env, invite: &Invite) -> Result<Output, AdminError> {
     let mut output = invitation::write(env, &out, Some(invitee))?;
     output.text = format!(
         "{out} invites {name} as {}. It contains no secret and grants nothing yet.\n\
-         Send it to {name}, who runs: keymesh join {out}\n\
+         Send it to {name}, who runs: keymesh join {word}\n\
          That prints a command for you to run, and the mesh's id, which has to be {}",
         list_words(&invite.roles),
         env.mesh()?,
+        word = shell_word(&out.to_string_lossy()),
         out = out.display()
     );
     if invite.roles == [ADMIN] && env.key_file().is_ok_and(|key| operator_name(env, &key).is_some()) {

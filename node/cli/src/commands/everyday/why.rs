@@ -20,7 +20,7 @@ Examples:
   keymesh why db-1
   keymesh why fleet:web      # the refusals in a fleet, also of machines that never enrolled
   keymesh why i-0abc web-1   # would it get this key?
-  keymesh why db-1 --policy draft.cedar --scope payments
+  keymesh why db-1 db-1.data --policy draft.cedar --scope payments
 
 Exits with 1 if the machine does not get the key, because it is refused or because the nodes cannot release the key now.
 With --client or --policy, only the tenant's rules count, and not the state of the nodes.")]
@@ -42,9 +42,11 @@ pub(crate) struct Why {
 pub fn run(env: &Env, asked: Why) -> Result<Output, AdminError> {
     let draft = DraftSource::from(asked.draft);
     if asked.client.is_some() || draft.policy.is_some() {
-        let machine =
-            asked.machine.ok_or_else(|| AdminError::usage("--policy needs a machine").hint("name it first"))?;
-        return Ok(Output::summary(&explain::access(env, &machine, asked.key.as_deref(), asked.client, &draft)?));
+        let (machine, key) = asked.machine.zip(asked.key).ok_or_else(|| {
+            AdminError::usage("--policy and --client need a machine and a key")
+                .hint("run `keymesh why MACHINE KEY` with them")
+        })?;
+        return Ok(Output::summary(&explain::access(env, &machine, Some(&key), asked.client, &draft)?));
     }
     match (asked.machine.as_deref().and_then(fleet_of_launcher), asked.key.as_deref()) {
         (Some(name), None) => Ok(Output::summary(&fleet::why::read(env, name)?)),

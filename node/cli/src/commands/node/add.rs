@@ -21,6 +21,7 @@ use keymesh_admin::warning::WarningKind;
 use keymesh_server::config::{Addresses, AdvertisedHost, Config, Zone};
 use keymesh_wire::ids::MeshId;
 use keymesh_wire::name::new_name;
+use keymesh_wire::printable::shell_word;
 
 use super::backups::BackupArgs;
 use super::protect::{Method, SecretArgs};
@@ -183,7 +184,7 @@ pub fn join(env: &Env, join: Join) -> Result<Output, AdminError> {
         };
         output = Output::of(&directory::create(env, &init, &genesis)?, Detail::Summary);
     }
-    let next = format!("If it is new, an operator adds it: keymesh node add {}", invite.display());
+    let next = format!("If it is new, an operator adds it: keymesh node add {}", shell_word(&invite.to_string_lossy()));
     if start {
         start_service()?;
         output.text = format!("The node is set up, and its service has been started.\n{next}");

@@ -9,6 +9,7 @@ use keymesh_admin::text::view::View;
 use keymesh_server::node_key::{Protection, SecretSource, TokenKey};
 use keymesh_wire::body::NodeCard;
 use keymesh_wire::ids::NodeId;
+use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
 /// The result of `keymesh node invite`.
@@ -93,7 +94,7 @@ impl Render for NodeInvite {
         };
         let mut lines = vec![
             format!("{invite} invites {} {place}", card.name),
-            format!("Next, as an operator: keymesh node admit {invite}"),
+            format!("Next, as an operator: keymesh node admit {}", shell_word(invite)),
         ];
         lines.extend(previous.iter().map(|kept| format!("The previous file is now {kept}")));
         lines.join("\n")

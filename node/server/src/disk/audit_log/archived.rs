@@ -21,7 +21,7 @@ use crate::disk::files;
 use crate::disk::lock::DirLock;
 
 /// File name of the note.
-const NOTE: &str = "archived.json";
+pub(super) const NOTE: &str = "archived.json";
 /// Maximum size of the note.
 const MAX_BYTES: usize = 4096;
 

@@ -124,13 +124,23 @@ impl AuditLog {
     ///
     /// Errors: [`DiskError::AuditTampered`] and [`DiskError::AuditTruncated`] leave the files untouched.
     pub fn open(dir: &Path, options: &Options) -> Result<Self, DiskError> {
-        Self::open_with(dir, options, medium::real())
+        Self::open_reading(dir, options, &mut |_| {})
     }
 
-    fn open_with(dir: &Path, options: &Options, opener: Opener) -> Result<Self, DiskError> {
+    /// Like [`AuditLog::open`], and passes the payload of each verified record to `read`.
+    pub(crate) fn open_reading(dir: &Path, options: &Options, read: &mut dyn FnMut(&[u8])) -> Result<Self, DiskError> {
+        Self::open_with(dir, options, medium::real(), read)
+    }
+
+    fn open_with(
+        dir: &Path,
+        options: &Options,
+        opener: Opener,
+        read: &mut dyn FnMut(&[u8]),
+    ) -> Result<Self, DiskError> {
         files::make_dir(dir)?;
         let lock = DirLock::take(dir)?;
-        let (writer, torn) = prepare(dir, options, opener)?;
+        let (writer, torn) = prepare(dir, options, opener, read)?;
         let (status, stopwatch) = (writer.status.clone(), writer.stopwatch.clone());
         let writer = Arc::new(Mutex::new(writer));
         let (requests, queue) = mpsc::channel(options.queue.max(1));
@@ -275,8 +285,14 @@ impl Drop for AuditLog {
 }
 
 /// Verifies the existing files, creates the first one if there is none, and opens the last one for appending.
-fn prepare(dir: &Path, options: &Options, mut opener: Opener) -> Result<(Writer, Option<TornTail>), DiskError> {
+fn prepare(
+    dir: &Path,
+    options: &Options,
+    mut opener: Opener,
+    read: &mut dyn FnMut(&[u8]),
+) -> Result<(Writer, Option<TornTail>), DiskError> {
     let mut records = Records::open(dir, options.log_id, options.expected)?;
+    records.by_ref().try_for_each(|record| record.map(|record| read(&record.payload)))?;
     let head = records.verify()?;
     let (number, end, mark) = match records.position() {
         Some(position) => position,

@@ -127,7 +127,7 @@ fn gated(dir: &Path, queue: usize) -> (AuditLog, Gate) {
         let (closed, broken, syncs) = (closed.clone(), broken.clone(), syncs.clone());
         Ok(Box::new(Gated { file, closed, broken, syncs }) as Box<dyn Medium>)
     });
-    let log = AuditLog::open_with(dir, &Options { queue, ..options() }, opener).unwrap();
+    let log = AuditLog::open_with(dir, &Options { queue, ..options() }, opener, &mut |_| {}).unwrap();
     (log, gate)
 }
 
@@ -204,7 +204,7 @@ fn few_records_are_written_to_blocks_that_were_only_reserved() {
             Ok(Box::new(FirstWrites { file, written: frame::HEADER, count: count.clone() }) as Box<dyn Medium>)
         }
     });
-    let log = AuditLog::open_with(dir.path(), &options(), opener).unwrap();
+    let log = AuditLog::open_with(dir.path(), &options(), opener, &mut |_| {}).unwrap();
     // About 130 kB.
     append(&log, 600);
     let count = count.load(Ordering::SeqCst);
@@ -491,7 +491,7 @@ fn every_acknowledged_record_survives_a_power_cut() {
                 }
             });
             // Without its thread, so that the seed decides which records share a write.
-            match prepare(dir.path(), &options, opener) {
+            match prepare(dir.path(), &options, opener, &mut |_| {}) {
                 Ok((mut writer, tail)) => {
                     assert!(writer.head.seq >= upto, "seed {seed}, life {life}: {} of {upto}", writer.head.seq);
                     torn += u32::from(tail.is_some());
@@ -544,7 +544,7 @@ fn the_power_cut_test_detects_a_device_that_ignores_syncs() {
         let file = file.clone();
         move |_| Ok(Box::new(file.clone()) as Box<dyn Medium>)
     });
-    append(&AuditLog::open_with(dir.path(), &options(), opener).unwrap(), 20);
+    append(&AuditLog::open_with(dir.path(), &options(), opener, &mut |_| {}).unwrap(), 20);
     let lost = (0..20).filter(|seed| {
         fs::write(&path, file.cut(&mut ChaCha20Rng::seed_from_u64(*seed))).unwrap();
         Records::open(dir.path(), ID, None).and_then(|mut records| records.verify()).map_or(true, |head| head.seq < 20)
@@ -568,6 +568,17 @@ fn reading_a_live_log_reports_no_damage() {
         }
     });
     assert_whole(dir.path(), 1500);
+}
+
+#[tokio::test]
+async fn a_failed_read_is_no_tampering() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = AuditLog::open(dir.path(), &options()).unwrap();
+    // Reading a directory fails with an I/O error.
+    fs::create_dir(dir.path().join(archived::NOTE)).unwrap();
+    log.check().await.unwrap();
+    log.append(vec![7]).await.unwrap();
+    assert_eq!((log.changed(), log.stopped()), (None, None));
 }
 
 #[tokio::test]

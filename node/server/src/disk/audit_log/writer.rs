@@ -258,7 +258,15 @@ impl Writer {
             return Err(Refusal::Changed(what));
         }
         if all {
-            let archived = Archived::read(&self.dir).map_err(|error| Refusal::Changed(error.to_string()))?;
+            let archived = match Archived::read(&self.dir) {
+                Ok(archived) => archived,
+                Err(error) if error.is_damage() => return Err(Refusal::Changed(error.to_string())),
+                // A lack of descriptors passes, and says nothing about the files.
+                Err(error) => {
+                    tracing::warn!(%error, "cannot check the completed files of the audit log now");
+                    return Ok(());
+                }
+            };
             self.closed.retain(|number, _| archived.as_ref().is_none_or(|archived| *number > archived.files));
             for present in self.closed.values() {
                 if let Some(what) = present.changed().map_err(failed)? {

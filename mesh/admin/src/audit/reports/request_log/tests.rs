@@ -57,7 +57,9 @@ fn tenant() -> TenantState {
 }
 
 fn merged(records: Vec<AuditRecord>, unread: &[u8]) -> Vec<(u64, Delivery)> {
-    let requests = together(records, &tenant(), |id, _| unread.iter().any(|number| node(*number) == *id));
+    let mut merged = MergedRequests::new();
+    merge(&mut merged, records);
+    let requests = judge(merged, &tenant(), |id, _| unread.iter().any(|number| node(*number) == *id));
     requests.iter().map(|request| (request.time.0, request.delivery)).collect()
 }
 
@@ -101,4 +103,23 @@ fn copies_close_a_gap_but_archives_open_one() {
     let archived = log(&pages);
     assert_eq!(archived.gaps(&names).len(), 1);
     assert!(archived.lacks_log(&node(1), WallTime(4)) && !archived.lacks_log(&node(1), WallTime(5)));
+}
+
+#[test]
+fn a_long_period_is_read_in_parts_and_requests_span_them() {
+    let all =
+        [record(1, 1, Outcome::Refused, 10), record(2, 1, Outcome::Allowed, 20), record(3, 1, Outcome::Allowed, 30)];
+    let queries = std::cell::Cell::new(0);
+    // Each answer has one record.
+    let gather = |query: &AuditQuery| {
+        queries.update(|number| number + 1);
+        let mut wanted = all.iter().filter(|record| AuditQuery { tenant: None, ..query.clone() }.wants(record));
+        let entries = wanted.next().map(|record| AuditEntry { sequence: 1, record: record.clone() });
+        let mut gathered = Gathered::of(vec![Pages::of(node(1), Vec::from_iter(entries))]);
+        gathered.ends_early = wanted.next().map(|record| record.time);
+        Ok(gathered)
+    };
+    let log = RequestLog::collect(&tenant(), WallTime(0), RequestFilter::default(), gather).expect("a log");
+    let found = Vec::from_iter(log.requests.iter().map(|request| (request.time, request.delivery)));
+    assert_eq!((found, queries.get()), (vec![(WallTime(20), Delivery::Released)], 4));
 }
