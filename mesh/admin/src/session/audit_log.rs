@@ -52,7 +52,6 @@ pub struct Pages {
 
 impl Pages {
     /// Creates a valid log with only these records.
-
     #[cfg(test)]
     pub fn of(node: NodeId, records: Vec<AuditEntry>) -> Self {
         let head = records.last().map_or(0, |last| last.sequence);
