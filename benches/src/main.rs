@@ -368,9 +368,7 @@ fn run(cli: Cli) -> Result<(), BenchError> {
         Command::Peers { vault, rvault, seconds, rounds } => {
             let program = vault.map(peers::Program::Vault).or(rvault.map(peers::Program::RustyVault));
             let program = program.ok_or(BenchError::Unexpected("name a program with --vault or --rvault"))?;
-            let Prepared { mesh, tenant, keys, agent } = Prepared::on(five()?)?;
-            let length = Duration::from_secs(seconds);
-            show(&peers::measure(&mesh, (&tenant, &keys, &agent), &program, length, rounds)?, json)
+            show(&peers::measure(programs, &program, Duration::from_secs(seconds), rounds)?, json)
         }
         Command::Gateways { pykmip, without_peers: _, connections, seconds } => {
             let length = Duration::from_secs(seconds);

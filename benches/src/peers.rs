@@ -5,40 +5,40 @@
 //! without a sync, and RustyVault writes none. Both servers run all the time, but only one is queried at a time. The
 //! turns alternate, so that slow phases of the machine affect both.
 //!
-//! The same reads are compared with releases of a quorum key, for which three of five nodes each sync a record. Vault is also
-//! compared with a gateway, in [`transit`].
+//! The same reads are compared with releases of a quorum key, for which three of five nodes each sync a record. A login and a
+//! read on a new connection are compared with a whole unlock. Vault is also compared with a gateway, in [`transit`].
 
 pub(crate) mod load;
+mod releases;
 mod rusty_vault;
 pub(crate) mod server;
 mod transit;
 mod vault;
 
 use std::fmt;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use keymesh_client::client::request_for;
-use keymesh_wire::sign::Identity;
+use keymesh_testnet::binaries::Binaries;
+use keymesh_testnet::ready_mesh::ReadyMesh;
 use serde::Serialize;
 
 use self::load::{Ask, Round, turn_with_costs};
+use self::releases::{KeptConnections, Machine};
 use self::rusty_vault::RustyVault;
 use self::server::Server;
 use self::transit::Gateway;
 use self::vault::Vault;
 use crate::error::BenchError;
 use crate::figures::{Figures, Row, hundredth};
-use crate::live::{Mesh, node_pids};
-use crate::people::{Keys, Tenant};
-use crate::quorum::{key_request, release_once};
-use crate::release::wait_for_first_release;
+use crate::live::node_pids;
 
 /// Numbers of kept connections, each with one request in flight.
 const KEPT: [usize; 3] = [1, 8, 32];
-/// Number of clients that use a new connection for every secret.
-const RECONNECTING_CLIENTS: usize = 8;
+/// Number of machines that unlock their volumes at the same time.
+const MACHINES: usize = 8;
+/// Lifetime of leases. It is short enough that a run renews them.
+const LEASE: Duration = Duration::from_secs(60);
 
 /// The program of the other key manager.
 #[derive(Debug, Clone)]
@@ -80,7 +80,7 @@ pub struct PeerFigures {
 pub struct Sides {
     /// The number of connections, each with one request in flight.
     pub connections: usize,
-    /// True if each secret needs a new connection, with handshake and proof.
+    /// True for unlocks. Their rate and times include the start of the agent and of `cryptsetup`.
     #[serde(rename = "anew")]
     pub reconnects: bool,
     /// The answers of keymesh.
@@ -93,6 +93,8 @@ pub struct Sides {
     peer_cpu_us: Spread,
     /// keymesh's rate, divided by the other key manager's rate in the following turn.
     ratio: Spread,
+    /// The other server's processor time in the following turn, divided by that of keymesh's busiest one.
+    cpu_ratio: Spread,
 }
 
 /// One figure over all turns.
@@ -123,17 +125,17 @@ type Turn = (Round, Vec<f64>);
 
 impl Sides {
     fn compare(connections: usize, ours: &[Turn], theirs: &[Turn]) -> Self {
-        let busiest =
-            |turns: &[Turn]| Spread::of(turns.iter().map(|(_, costs)| costs.iter().copied().fold(0.0, f64::max)));
+        let busiest = |(_, costs): &Turn| costs.iter().copied().fold(0.0, f64::max);
         let ratios = ours.iter().zip(theirs).map(|((our, _), (their, _))| our.per_s / their.per_s);
         Self {
             connections,
             reconnects: false,
             keymesh: median(ours),
             peer: median(theirs),
-            keymesh_cpu_us: busiest(ours),
-            peer_cpu_us: busiest(theirs),
+            keymesh_cpu_us: Spread::of(ours.iter().map(busiest)),
+            peer_cpu_us: Spread::of(theirs.iter().map(busiest)),
             ratio: Spread::of(ratios),
+            cpu_ratio: Spread::of(ours.iter().zip(theirs).map(|(our, their)| busiest(their) / busiest(our))),
         }
     }
 }
@@ -143,43 +145,27 @@ impl Sides {
 /// # Errors
 /// [`BenchError`].
 pub fn measure(
-    mesh: &Mesh,
-    (tenant, keys, agent): (&Tenant, &Keys, &Arc<Identity>),
+    programs: Option<&Path>,
     program: &Program,
     length: Duration,
     rounds: usize,
 ) -> Result<PeerFigures, BenchError> {
+    let mesh = ReadyMesh::start(programs.map_or_else(Binaries::build, Binaries::in_folder)?, None, LEASE)?;
+    let machines = |class: &str, keyring: &str| -> Result<Vec<Machine>, BenchError> {
+        (1..=MACHINES).map(|number| Machine::add(&mesh, &format!("{class}-{number}"), keyring)).collect()
+    };
+    let (leased, quorum) = (machines("leased", "payments/disks")?, machines("quorum", "payments/vault")?);
+    let kept = KeptConnections::to(&mesh)?;
     let turns = |our_pids: Vec<u32>, their_pid: u32| Turns { length, rounds, our_pids, their_pid };
     let compare_releases = |peer: &dyn Peer| -> Result<PeerFigures, BenchError> {
         let turns = turns(node_pids(&mesh.net), peer.server().process.pid());
-        let node = mesh.nearest()?;
-        let (key, request) = (keys.leased, &key_request(&mut mesh.client(node)?, mesh, tenant, keys, agent)?);
-        wait_for_first_release(&mut mesh.session(node, agent, tenant)?, key)?;
-        let leased = || -> Result<Ask<'_>, BenchError> {
-            let mut session = mesh.session(node, agent, tenant)?;
-            Ok(Box::new(move || session.release(key, None).map(drop).map_err(BenchError::from)))
-        };
-        let leased_after_reconnect = || -> Result<Ask<'_>, BenchError> {
-            Ok(Box::new(move || {
-                let (_session, released) =
-                    mesh.client(node)?.open_session_with(agent, &request_for(tenant.id, key, None))?;
-                released.map(drop).map_err(BenchError::from)
-            }))
-        };
-        let quorum = || -> Result<Ask<'_>, BenchError> {
-            let mut client = mesh.client(node)?;
-            Ok(Box::new(move || release_once(&mut client, request, agent).map(drop)))
-        };
-        let quorum_after_reconnect = || -> Result<Ask<'_>, BenchError> {
-            Ok(Box::new(move || release_once(&mut mesh.client(node)?, request, agent).map(drop)))
-        };
         Ok(PeerFigures {
             peer: peer.server().version.clone(),
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
             seconds: length.as_secs(),
             rounds,
-            sides: turns.with_reads(&leased, &leased_after_reconnect, peer)?,
-            quorum: turns.with_reads(&quorum, &quorum_after_reconnect, peer)?,
+            sides: turns.with_reads(&|_| kept.leased(), &leased, peer)?,
+            quorum: turns.with_reads(&|_| kept.quorum(), &quorum, peer)?,
             transit: Vec::new(),
         })
     };
@@ -188,14 +174,15 @@ pub fn measure(
         Program::Vault(program) => {
             let vault = Vault::start(program, &mesh.net.dir)?;
             let figures = compare_releases(&vault)?;
-            let gateway = Gateway::start(mesh.net.binaries.clone())?;
-            let turns = turns(gateway.pids(), vault.server().process.pid());
-            Ok(PeerFigures { transit: turns.kept(&|| gateway.decryption(), &|| vault.decryption())?, ..figures })
+            let gateway = Gateway::start(&mesh)?;
+            let turns = turns([gateway.pids(), node_pids(&mesh.net)].concat(), vault.server().process.pid());
+            Ok(PeerFigures { transit: turns.kept(&|_| gateway.decryption(), &|_| vault.decryption())?, ..figures })
         }
     }
 }
 
-type Make<'m, 'a> = &'m dyn Fn() -> Result<Ask<'a>, BenchError>;
+/// Returns the client with this index.
+type Make<'m, 'a> = &'m dyn Fn(usize) -> Result<Ask<'a>, BenchError>;
 
 /// The length and the number of the turns that each side gets, and the servers of both sides.
 #[derive(Debug)]
@@ -207,11 +194,12 @@ struct Turns {
 }
 
 impl Turns {
-    /// Compares releases with reads, on kept connections and on new ones.
-    fn with_reads(&self, kept: Make<'_, '_>, new: Make<'_, '_>, peer: &dyn Peer) -> Result<Vec<Sides>, BenchError> {
-        let mut sides = self.kept(kept, &|| peer.kept())?;
-        let read_after_reconnect = || -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.reconnect())) };
-        sides.push(Sides { reconnects: true, ..self.alternate(RECONNECTING_CLIENTS, new, &read_after_reconnect)? });
+    /// Compares releases with reads on kept connections, and unlocks with reads on new ones.
+    fn with_reads(&self, kept: Make<'_, '_>, machines: &[Machine], peer: &dyn Peer) -> Result<Vec<Sides>, BenchError> {
+        let mut sides = self.kept(kept, &|_| peer.kept())?;
+        let unlock = |index: usize| -> Result<Ask<'_>, BenchError> { Ok(Box::new(move || machines[index].unlock())) };
+        let read_after_reconnect = |_| -> Result<Ask<'_>, BenchError> { Ok(Box::new(|| peer.reconnect())) };
+        sides.push(Sides { reconnects: true, ..self.alternate(machines.len(), &unlock, &read_after_reconnect)? });
         Ok(sides)
     }
 
@@ -223,7 +211,7 @@ impl Turns {
     fn alternate(&self, connections: usize, ours: Make<'_, '_>, theirs: Make<'_, '_>) -> Result<Sides, BenchError> {
         let (mut our, mut their) = (Vec::new(), Vec::new());
         let turn = |make: Make<'_, '_>, pids: &[u32]| {
-            turn_with_costs((0..connections).map(|_| make()).collect::<Result<_, _>>()?, self.length, pids)
+            turn_with_costs((0..connections).map(make).collect::<Result<_, _>>()?, self.length, pids)
         };
         for _ in 0..self.rounds.max(1) {
             our.push(turn(ours, &self.our_pids)?);
@@ -247,12 +235,15 @@ impl Figures for PeerFigures {
             [("leased key", &self.sides), ("quorum key", &self.quorum), ("transit decrypt", &self.transit)]
         {
             for sides in all {
-                let how = if sides.reconnects { "connections, reopened each time" } else { "persistent connections" };
+                let how = if sides.reconnects { "machines that unlock" } else { "persistent connections" };
                 rows.push(Row::new(format!("{request}, {} {how}", sides.connections), sides.keymesh.to_string()));
                 rows.push(Row::new(format!("… {}", self.peer), sides.peer.to_string()));
-                rows.push(Row::new("… keymesh's answers for each of these", sides.ratio.to_string()));
+                if !sides.reconnects {
+                    rows.push(Row::new("… keymesh's answers for each of these", sides.ratio.to_string()));
+                }
                 let costs = format!("{} against {}", sides.keymesh_cpu_us, sides.peer_cpu_us);
                 rows.push(Row::new("… busiest server's processor time per answer, µs", costs));
+                rows.push(Row::new("… the second, divided by the first", sides.cpu_ratio.to_string()));
             }
         }
         rows
@@ -271,5 +262,6 @@ mod tests {
         let sides = Sides::compare(8, &ours, &theirs);
         assert_eq!(sides.ratio, Spread { min: 1.0, median: 2.0, max: 4.0 });
         assert_eq!(sides.keymesh_cpu_us, Spread { min: 10.0, median: 20.0, max: 30.0 });
+        assert_eq!(sides.cpu_ratio, Spread { min: 2.33, median: 3.5, max: 7.0 });
     }
 }

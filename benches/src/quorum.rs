@@ -145,7 +145,12 @@ pub(crate) fn release_once(client: &mut Client, request: &KeyRequest, agent: &Id
     Ok(question.ask(client, request.root, wall)?.root)
 }
 
-fn wait_for_first_release(client: &mut Client, request: &KeyRequest, agent: &Identity) -> Result<RootPin, BenchError> {
+/// Returns the root of the first blind release that succeeds.
+pub(crate) fn wait_for_first_release(
+    client: &mut Client,
+    request: &KeyRequest,
+    agent: &Identity,
+) -> Result<RootPin, BenchError> {
     let until = Instant::now() + TIMEOUT;
     loop {
         match release_once(client, request, agent) {

@@ -127,7 +127,7 @@ impl<'p> Machine<'p> {
 }
 
 /// Runs a program that must succeed.
-fn done(command: &mut Command) -> Result<Output, BenchError> {
+pub(crate) fn done(command: &mut Command) -> Result<Output, BenchError> {
     let output = command.output().map_err(BenchError::io("run", command.get_program()))?;
     if output.status.success() {
         return Ok(output);

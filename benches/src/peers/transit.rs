@@ -2,10 +2,7 @@
 //!
 //! All connections use one token, as those of a radosgw do. Each request has a ciphertext that no other has at the same time.
 
-use std::time::Duration;
-
 use data_encoding::BASE64;
-use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::clients::ClientSite;
 use keymesh_testnet::protocols::VaultClient;
 use keymesh_testnet::ready_mesh::ReadyMesh;
@@ -15,34 +12,30 @@ use super::load::Ask;
 use super::server::{Connection, text};
 use super::vault::TOKEN;
 use crate::error::BenchError;
-use crate::live::node_pids;
 
 /// The name of the key.
 pub(super) const KEY: &str = "objects";
 /// The number of ciphertexts that each connection decrypts in turn.
 const CIPHERTEXTS: usize = 8;
 
-/// A mesh of five nodes with a gateway. They end when this is dropped.
+/// A gateway and its client. The gateway ends when this is dropped.
 pub(super) struct Gateway {
     client: VaultClient,
     token: String,
-    // Ends before the mesh.
     site: ClientSite,
-    mesh: ReadyMesh,
 }
 
 impl Gateway {
-    pub(super) fn start(binaries: Binaries) -> Result<Self, BenchError> {
-        let mesh = ReadyMesh::start(binaries, None, Duration::from_secs(60))?;
+    pub(super) fn start(mesh: &ReadyMesh) -> Result<Self, BenchError> {
         let site = ClientSite::start(&mesh.net, &mesh.tenant)?;
         site.wait_answering(&mesh.net)?;
         let client = site.settings.vault_client()?;
-        Ok(Self { token: client.log_in()?, client, site, mesh })
+        Ok(Self { token: client.log_in()?, client, site })
     }
 
-    /// Returns the process ids of the gateways and the nodes.
+    /// Returns the process ids of the gateways.
     pub(super) fn pids(&self) -> Vec<u32> {
-        self.site.gateways.iter().filter_map(|gateway| gateway.pid()).chain(node_pids(&self.mesh.net)).collect()
+        self.site.gateways.iter().filter_map(|gateway| gateway.pid()).collect()
     }
 
     pub(super) fn decryption(&self) -> Result<Ask<'_>, BenchError> {

@@ -1,7 +1,8 @@
 //! Runs a Vault server with raft storage, the file audit log and one secret, which machines read after a login with
 //! AppRole.
 //!
-//! The secret is in version 1 of the key-value engine, which is the faster one. Other settings are the defaults.
+//! The secret is in version 1 of the key-value engine, which is the faster one. Logins return batch tokens, which Vault does not
+//! store. Other settings are the defaults.
 
 use std::fs;
 use std::path::Path;
@@ -58,7 +59,7 @@ impl Vault {
             (&format!("/v1/transit/keys/{}", transit::KEY), json!({})),
             ("/v1/sys/policies/acl/machine", json!({ "policy": policy })),
             ("/v1/sys/auth/approle", json!({ "type": "approle" })),
-            (ROLE, json!({ "token_policies": ["machine"] })),
+            (ROLE, json!({ "token_policies": ["machine"], "token_type": "batch" })),
         ] {
             connection.ask("POST", path, root, &body)?;
         }
