@@ -3,7 +3,7 @@
 //! Nodes move, but configurations in images do not change. Every node that is reached sends the addresses of the
 //! others, and the agent stores them. Members that are not in its configuration are a *reserve*, because they may not serve
 //! its tenant. If the file is missing or cannot be written, the agent uses the configured addresses. The file need not be
-//! trusted, because every node proves its key.
+//! trusted, because every node proves its key. It also names the nearest address, so that a boot need not connect to all nodes.
 //!
 //! Another file next to it ([`RosterFile`]) decides which keys these are. The initramfs does not contain that one, so that
 //! a machine starts even if all nodes were replaced since its image was made.
@@ -26,6 +26,9 @@ const MAX_NODES: usize = 16;
 /// The start of a line with a node of the reserve. Earlier versions skip such lines.
 const RESERVE: &str = "reserve ";
 
+/// The start of the line with the nearest address.
+const NEAREST: &str = "nearest ";
+
 const MAX_BYTES: u64 = 16 * 1024;
 
 /// The cache file of one mesh.
@@ -43,6 +46,7 @@ type Nodes = BTreeMap<NodeId, (String, Vec<SocketAddr>)>;
 struct Cached {
     configured: Nodes,
     reserve: Nodes,
+    nearest: Option<SocketAddr>,
 }
 
 impl AddressCache {
@@ -82,6 +86,16 @@ impl AddressCache {
         candidates_of(self.read().reserve)
     }
 
+    /// Returns the address that was nearest in earlier requests.
+    pub(crate) fn nearest(&self) -> Option<SocketAddr> {
+        self.read().nearest
+    }
+
+    /// Stores the nearest address. Like [`AddressCache::learn`], it ignores errors.
+    pub(crate) fn set_nearest(&self, address: SocketAddr) {
+        let _ = self.write(&Cached { nearest: Some(address), ..self.read() });
+    }
+
     fn read(&self) -> Cached {
         let mut text = String::new();
         let read = File::open(&self.path).and_then(|file| file.take(MAX_BYTES).read_to_string(&mut text));
@@ -96,14 +110,15 @@ impl AddressCache {
             (!doors.is_empty()).then_some((node, (zone, doors)))
         };
         let reserve = lines.clone().filter_map(|line| node(line.strip_prefix(RESERVE)?)).take(MAX_NODES).collect();
-        Cached { configured: lines.filter_map(node).take(MAX_NODES).collect(), reserve }
+        let nearest = lines.clone().find_map(|line| line.strip_prefix(NEAREST)?.parse().ok());
+        Cached { configured: lines.filter_map(node).take(MAX_NODES).collect(), reserve, nearest }
     }
 
     /// Stores the addresses of the members. A node counts as configured once it had a `configured` address.
     #[doc(hidden)]
     pub fn learn(&self, members: &Members, configured: &[Candidate]) {
         let before = self.read();
-        let mut now = Cached::default();
+        let mut now = Cached { nearest: before.nearest, ..Cached::default() };
         for card in members.nodes() {
             let doors = members.doors(&card.node);
             let is_configured = configured.iter().any(|candidate| doors.contains(&candidate.address));
@@ -116,7 +131,7 @@ impl AddressCache {
                 nodes.insert(card.node, (card.zone.clone(), moved.map_or(doors, |record| record.door_addresses())));
             }
         }
-        if now != before && now != Cached::default() {
+        if now != before && !(now.configured.is_empty() && now.reserve.is_empty()) {
             // Ignore errors, because the file system may be read-only, as during boot.
             let _ = self.write(&now);
         }
@@ -131,6 +146,7 @@ impl AddressCache {
                 text.push_str(&format!("{kind}{node} {zone} {}\n", doors.join(" ")));
             }
         }
+        text.extend(cached.nearest.map(|address| format!("{NEAREST}{address}\n")));
         AtomicFile::ordinary(&self.path, text.as_bytes())?.replace()
     }
 }
@@ -153,7 +169,7 @@ mod tests {
         let node = |number| {
             Nodes::from([(NodeId::from_bytes([number; 32]), ("aws/eu-west-1a".to_owned(), Vec::clone(&doors)))])
         };
-        Cached { configured: node(3), reserve: node(4) }
+        Cached { configured: node(3), reserve: node(4), nearest: Some(doors[1]) }
     }
 
     #[test]

@@ -16,6 +16,9 @@ const KEPT: Duration = Duration::from_secs(5);
 /// Time for which a late node is ranked last, unless it answers.
 const AVOIDED: Duration = Duration::from_secs(30);
 
+/// Time by which another node must connect sooner to count as nearer. Smaller differences are chance.
+const CLEARLY_NEARER: Duration = Duration::from_millis(5);
+
 /// The contacts of an agent. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Contacts(Arc<Mutex<State>>);
@@ -67,6 +70,21 @@ impl Contacts {
         if distances.len() > 2 * MAX_ADDRESSES {
             distances.clear();
         }
+    }
+
+    /// Ranks an address before the unknown ones until its distance is measured, because an earlier process found it nearest.
+    pub(crate) fn presume_near(&self, address: SocketAddr) {
+        self.lock().distances.entry(address).or_insert(Duration::MAX);
+    }
+
+    /// Returns the nearest address that answers, if it is clearly nearer than `known`.
+    pub(crate) fn nearer_than(&self, known: Option<SocketAddr>) -> Option<SocketAddr> {
+        let state = self.lock();
+        let answering = state.distances.iter().filter(|(address, _)| !state.silent.contains(address));
+        let known = answering.clone().find(|(address, _)| Some(**address) == known);
+        let (nearest, distance) = answering.min_by_key(|(_, distance)| **distance)?;
+        (known.map_or(Duration::MAX, |(_, known)| *known).saturating_sub(*distance) > CLEARLY_NEARER)
+            .then_some(*nearest)
     }
 
     /// Notes that a node was late or failed, and closes its other connection.

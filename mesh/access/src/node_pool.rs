@@ -5,7 +5,7 @@
 //! all addresses at once (at most [`MAX_CONCURRENT`]). If the zones of all addresses are known, it starts with
 //! [`SPARE`] connections, own zone first, and adds one whenever a connection fails or is late, because every connection
 //! costs its node a handshake for each machine that boots. It does the same once it knows the nearest nodes from an earlier
-//! request (`crate::contacts`). `crate::pass` asks the nodes in this order.
+//! request (`crate::contacts`) or from its cache. `crate::pass` asks the nodes in this order.
 //!
 //! **Retries.** If a node does not respond within [`Times::hedge`], the next one gets the same request, and the first
 //! response wins. Rounds repeat with growing delays until [`Times::total`] is over, so a network that is not up yet at
@@ -344,6 +344,8 @@ impl NodePool {
         if addresses.known.is_empty() && names.is_empty() {
             return Err(NodePoolError::NoAddresses);
         }
+        let cache = self.memory.as_ref().filter(|_| self.is_open && self.zone.is_none());
+        let nearest = cache.and_then(AddressCache::nearest).inspect(|address| contacts.presume_near(*address));
         let started = platform.instant();
         let (mut deadline, mut causes) = (started + self.times.total, BTreeSet::new());
         let ask = Arc::new(ask);
@@ -371,6 +373,9 @@ impl NodePool {
             latest.into_iter().for_each(|failure| record_failure(&mut failures, failure));
             if let Some((value, address)) = ended {
                 failures.retain(|failure| failure.address() != address);
+                if let Some((cache, nearer)) = cache.zip(contacts.nearer_than(nearest)) {
+                    cache.set_nearest(nearer);
+                }
                 return Ok(Answered { value, address, failures });
             }
             let now = platform.instant();

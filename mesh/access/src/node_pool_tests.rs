@@ -399,6 +399,26 @@ fn further_requests_of_an_agent_need_hardly_any_connections() {
 }
 
 #[test]
+fn a_new_process_connects_to_two_nodes_and_replaces_a_nearest_one_that_is_gone() {
+    let (agent, nodes) = agent_of_four(patient(), |_| Reply::ok(&()));
+    let folder = tempfile::tempdir().expect("a folder");
+    let Trust::Mesh(mesh) = agent.pool.trust else { panic!("the agent trusts a mesh") };
+    let cache = AddressCache::beside(&folder.path().join("agent.key"), mesh);
+    let mut pool = NodePool { memory: Some(cache.clone()), ..agent.pool };
+    let ask = |pool: &NodePool| pool.ask(|mut client| client.post_json::<_, ()>("/ask", &())).expect("an answer");
+    (0..10).for_each(|_| drop(ask(&pool)));
+    let calls = nodes.iter().flat_map(FakeNode::calls);
+    let connections = calls.filter(|call| call.starts_with("GET /v1/membership")).count();
+    assert!(connections <= 4 + 9 * SPARE, "{connections} connections");
+
+    let gone = nobody();
+    cache.set_nearest(gone.address);
+    pool.candidates.push(gone);
+    ask(&pool);
+    assert!(nodes.iter().any(|node| cache.nearest() == Some(node.address)), "{:?}", cache.nearest());
+}
+
+#[test]
 fn an_agent_waits_for_a_hanging_node_only_once() {
     let times = Times { hedge: Duration::from_secs(2), ..patient() };
     let (mut agent, nodes) =
