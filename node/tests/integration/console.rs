@@ -225,7 +225,8 @@ fn the_console_and_the_command_line_agree_about_stuck_machines_and_former_nodes(
         &["audit", "--instance", "i-101", "--kind", "release", "--decision", "allowed", "--format", "jsonl"],
     );
     assert!(file.contains(&format!("\"{former}\"")), "{file}");
-    assert_eq!(file.matches("\"released\"").count(), listed.lines().count(), "{file}\n{listed}");
+    let records = listed.lines().filter(|line| line.starts_with('{'));
+    assert_eq!(file.matches("\"released\"").count(), records.count(), "{file}\n{listed}");
     mesh.stop_all();
 }
 

@@ -128,10 +128,13 @@ fn requests(entries: Vec<AuditEntry>) -> Vec<AuditRecord> {
     entries.into_iter().map(|entry| entry.record).filter(is_request).collect()
 }
 
-/// Merges the requests and returns the newest ones. A request is allowed if any node allowed it.
+/// Merges the requests and returns the newest ones. A request is allowed if any node allowed it in the end: a node that learns of
+/// a denial before the key has left records the request again. Each node's records must be in the order of its log.
 fn merged(records: Vec<AuditRecord>, most: usize) -> Vec<AuditRecord> {
+    let last_at_each_node: BTreeMap<_, AuditRecord> =
+        records.into_iter().map(|record| ((record.node, record.request, record.asker, record.key), record)).collect();
     let mut by_request: BTreeMap<_, AuditRecord> = BTreeMap::new();
-    for record in records {
+    for record in last_at_each_node.into_values() {
         let id = (record.request, record.asker, record.key);
         let known = by_request.entry(id).or_insert_with(|| record.clone());
         if known.outcome == Outcome::Refused && record.outcome == Outcome::Allowed {
@@ -168,5 +171,10 @@ mod tests {
         let kept = merged(all, 2);
         let kept: Vec<_> = kept.iter().map(|record| (record.time.0, record.outcome)).collect();
         assert_eq!(kept, [(21, Outcome::Allowed), (30, Outcome::Refused)]);
+
+        let (allowed, refused) = (record(1, 10, Outcome::Allowed), record(1, 11, Outcome::Refused));
+        let elsewhere = AuditRecord { node: NodeId::from_bytes([2; 32]), ..allowed.clone() };
+        assert_eq!(merged(vec![allowed, refused.clone()], 1)[0].outcome, Outcome::Refused);
+        assert_eq!(merged(vec![elsewhere, refused], 1)[0].outcome, Outcome::Allowed);
     }
 }

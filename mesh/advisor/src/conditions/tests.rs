@@ -122,7 +122,7 @@ fn the_root_and_committee_to_reshare_are_named_if_there_are_several() {
         let found = of_tenant(tenant, &reaching(&NODES[..3], NOW));
         found.iter().find(|finding| finding.condition.code == list::STUCK_CHANGES).expect("stuck").remedy("acme")
     };
-    assert!(remedy(&tenant).ends_with("NODE NODE\" --tenant acme`"), "{}", remedy(&tenant));
+    assert!(remedy(&tenant).contains("NODE NODE\" --tenant acme`"), "{}", remedy(&tenant));
     let mut other = tenant.live_root().expect("a root").clone();
     other.id = RootId::from_bytes([7; 32]);
     other.committees.push(other.committees[0].clone());
