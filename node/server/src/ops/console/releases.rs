@@ -243,7 +243,7 @@ fn most_active(requests: &[Request<'_>], name: fn(&Decided) -> Option<&String>) 
 #[cfg(test)]
 mod tests {
     use keymesh_mesh::state::tenant::{Root, RootCommittee};
-    use keymesh_wire::body::CommitteeSpec;
+    use keymesh_wire::body::{CommitteeSpec, Placement};
     use keymesh_wire::ids::{MeshId, RootId, TenantId};
 
     use super::*;
@@ -339,6 +339,10 @@ mod tests {
         let mut state =
             TenantState::empty(TenantId::from_bytes([1; 32]), MeshId::from_bytes([2; 32]), "acme".into(), 1);
         state.roots.insert(root.id, root);
+        for node in [1, 2, 3].map(node) {
+            let (zone, provider) = ("aws/a".to_owned(), "aws".to_owned());
+            state.nodes.insert(node, Placement { node, sealing: [0; 32], zone, provider, lessee: true, own: false });
+        }
         state
     }
 
