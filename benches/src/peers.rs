@@ -151,6 +151,7 @@ pub fn measure(
     rounds: usize,
 ) -> Result<PeerFigures, BenchError> {
     let mesh = ReadyMesh::start(programs.map_or_else(Binaries::build, Binaries::in_folder)?, None, LEASE)?;
+    mesh.net.run_as_admin(&mesh.tenant, &["evidence", "trust", "--join-tokens"])?;
     let machines = |class: &str, keyring: &str| -> Result<Vec<Machine>, BenchError> {
         (1..=MACHINES).map(|number| Machine::add(&mesh, &format!("{class}-{number}"), keyring)).collect()
     };

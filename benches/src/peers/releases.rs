@@ -81,9 +81,10 @@ impl Machine {
         packages::ensure("cryptsetup", "cryptsetup-bin")?;
         let machine = Self { program: mesh.net.binaries.agent.clone(), dir: mesh.net.dir.join(name) };
         fs::create_dir(&machine.dir).map_err(BenchError::io("make", &machine.dir))?;
-        let (key, file) = (format!("{keyring}/{name}"), machine.dir.join("join"));
-        mesh.net
-            .run_as_admin(&mesh.tenant, &["machine", "add", name, "--key", &key, "--out", &file.to_string_lossy()])?;
+        let key = format!("{keyring}/{name}");
+        let out = format!("--out={}", machine.dir.join("join").display());
+        let launcher = format!("--launcher-key={}", mesh.net.key_of("deploy").display());
+        mesh.net.run_as_admin(&mesh.tenant, &["machine", "add", name, "--key", &key, &launcher, &out])?;
         mesh.net.wait_equal(&mesh.net.all(), TIMEOUT)?;
         machine.agent(&["join", "join"])?;
         machine.agent(&["volume", "format", "--size", "32M", "--file", "volume", "--key", &key])?;
