@@ -104,7 +104,8 @@ async function main() {
   const first = await (await open()).newPage();
   await first.goto(link);
   for (const problem of await first.evaluate(check)) problems.add(`the sign-in page: ${problem}`);
-  await first.getByRole("button", { name: "Sign in" }).click();
+  await first.getByRole("button", { name: "Sign in" }).dblclick();
+  await first.waitForURL(`${origin}/`);
   const storageState = await first.context().storageState();
 
   // One page of each kind, such as one of all pages about a machine.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_wire::body::{Body, Person};
 use keymesh_wire::ids::PrincipalId;
@@ -126,7 +127,13 @@ fn open(env: &Env, role: Role) -> Result<ChangeSet, AdminError> {
 fn propose(env: &Env, mut changes: ChangeSet, body: &Body, what: String) -> Result<Plan, AdminError> {
     let raised = matches!(body, Body::AddAdmin(_)).then(|| further_endorsements(&changes.held.document)).flatten();
     changes.add(env, body)?;
-    let mut what = what;
+    let (mut what, document) = (what, &changes.held.document);
+    if let Body::AddAdmin(person) = body
+        && Authority::made(document.graph(), document.judgement()).has_suspension(&person.principal)
+    {
+        changes.add(env, &Body::LiftSuspension(person.principal))?;
+        what += ", and to lift the earlier suspension of this key";
+    }
     if let Some(number) = raised {
         changes.add(env, &Body::SetEndorsements(number))?;
         what += &format!(", and {number} endorsements for guarded changes, which `keymesh tenant set` can change");

@@ -47,7 +47,7 @@ use crate::{disk, impact, lift, upgrade};
 type Endorsed = (StatementId, Map<String, Value>);
 
 /// Endorses proposals, given by unique prefixes of their ids, and sends the endorsements to every node. Refuses a proposal if its
-/// author has lost the right to it, unless `by` names that author. Leaves out outdated proposals, and fails if no other remains.
+/// author has lost the right to it, unless `by` names that author. Leaves out outdated and refused ones, and fails if no other remains.
 pub fn endorse(env: &Env, texts: &[String], by: Option<&str>) -> Result<Plan<EndorsementReport>, AdminError> {
     endorse_in_documents(env, texts, by, &[])
 }
@@ -96,7 +96,13 @@ fn endorse_in_documents(
     let mut premature = BTreeSet::new();
     for (changes, mine) in &mut acts {
         let (releases, ids) = (impact::Releases::default(), mine.iter().map(|(id, _)| *id).collect::<Vec<_>>());
-        remove::ensure_endorsable(env, &changes.held, &ids)?;
+        // Removals are judged together, because each changes what the others leave.
+        if let Err(error) = remove::ensure_endorsable(env, &changes.held, &ids) {
+            let is_removal = |id: &&StatementId| {
+                matches!(changes.held.find(id).and_then(CheckedStatement::body), Some(Body::RemoveNode(_)))
+            };
+            refusals.extend(ids.iter().filter(is_removal).map(|id| (*id, not_endorsed(id, error.clone()))));
+        }
         notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));
         for remaining in lift::remaining(&changes.held.document, &ids) {
             env.warn(WarningKind::LimitedEffect, remaining);
@@ -112,11 +118,13 @@ fn endorse_in_documents(
                 );
                 continue;
             }
-            ensure_endorsable(env, &changes.held.document, target)?;
-            ensure_not_abandoned(&changes.held.document, target)?;
-            let body = changes.held.find(target).and_then(CheckedStatement::body);
-            if let Some(body) = body {
-                level_gate::ensure_stoppable(&changes.held.document, target, body)?;
+            let (document, body) = (&changes.held.document, changes.held.find(target).and_then(CheckedStatement::body));
+            let guards = ensure_endorsable(env, document, target)
+                .and_then(|()| ensure_not_abandoned(document, target))
+                .and_then(|()| body.map_or(Ok(()), |body| level_gate::ensure_stoppable(document, target, body)));
+            refusals.extend(guards.err().map(|error| (*target, not_endorsed(target, error))));
+            if refusals.contains_key(target) {
+                continue;
             }
             losses.extend(body.into_iter().flat_map(|body| impact::of_permanent_with(env, changes, body, &releases)));
             for warning in warnings[target].iter().filter(|warning| warning.needs_consent()) {
@@ -188,6 +196,11 @@ fn endorse_in_documents(
         }
         Ok(report)
     }))
+}
+
+/// Names the proposal in the error of a guard.
+fn not_endorsed(id: &StatementId, error: AdminError) -> AdminError {
+    AdminError { message: format!("{} was not endorsed: {}", short(id), error.message), ..error }
 }
 
 /// Orders the endorsements of one command.
@@ -306,9 +319,8 @@ fn ensure_not_abandoned(document: &Document, id: &StatementId) -> Result<(), Adm
     if !abandoned_restores::proposals(document).contains(id) {
         return Ok(());
     }
-    let id = short(id);
-    Err(AdminError::usage(format!("{id} belongs to an abandoned restore, and its nodes may not exist any more"))
-        .hint(format!("let its author run: keymesh pending withdraw {id}")))
+    Err(AdminError::usage("it belongs to an abandoned restore, and its nodes may not exist any more")
+        .hint(format!("let its author run: keymesh pending withdraw {}", short(id))))
 }
 
 /// Shows a proposal that is about to be endorsed, before an SSH agent asks for confirmation, unless the user has `seen` all of it.
@@ -400,7 +412,7 @@ pub struct EndorsementReport {
     places: Vec<PlaceEndorsements>,
     /// Warnings that a proposal may do something else than it says. Scripts see them only here.
     notes: Vec<String>,
-    /// The outdated proposals, which were not endorsed.
+    /// The outdated and refused proposals, which were not endorsed.
     refused: Vec<StatementId>,
     /// True if enough admins agreed on a rise, but the level has not risen.
     has_failed_rise: bool,

@@ -107,3 +107,17 @@ pub(super) fn full_quotas(tenant: &TenantState, _: &Surroundings) -> Option<Stri
     });
     some_of(full.collect())
 }
+
+/// Machines for which custodians voted for different agents, so that none of them is bound.
+pub(super) fn rival_agents(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    let unbound = tenant.enrolments.iter().filter(|(_, enrolment)| enrolment.holders.values().next().is_none());
+    let contested = unbound.filter(|(instance, enrolment)| {
+        let mut agents = enrolment
+            .claims
+            .iter()
+            .map(|claim| claim.agent)
+            .filter(|agent| tenant.denial_of(agent, instance).is_none());
+        agents.next().is_some_and(|first| agents.any(|other| other != first))
+    });
+    some_of(contested.map(|(instance, _)| instance.to_string()).collect())
+}

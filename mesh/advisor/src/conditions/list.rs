@@ -236,6 +236,10 @@ pub static CONDITIONS: &[Condition] = &[
             "decide with `keymesh instance accept ID --tenant TENANT` or `keymesh instance reject ID --tenant TENANT`; \
              `keymesh instance list --tenant TENANT` shows them",
         ),
+    Condition::new("rival-agents", Warning, Check::Keys(keys::rival_agents))
+        .says("several agents claim one machine, and none of them is enrolled")
+        .remedy("revoke each agent that is not the machine's own with `keymesh revoke AGENT --tenant TENANT`; `keymesh machine list --tenant TENANT` shows them")
+        .after(60),
     Condition::new("few-operators", Warning, Check::Mesh(mesh::few_operators))
         .says("too few operators are active to agree on all changes")
         .remedy("`keymesh admin remove NAME --mesh` removes suspended ones, and `keymesh admin add NAME=ID --mesh` adds others"),

@@ -276,6 +276,18 @@ fn leased_keys_need_a_lessee_that_answers() {
 }
 
 #[test]
+fn rival_agents_are_reported_until_one_is_bound() {
+    let mut tenant = TestTenant::new().tenant;
+    let rivals = |tenant: &DocumentBuilder| keys::rival_agents(&state(tenant), &reaching(&NODES, NOW));
+    tenant.sign(NODES[0], &vote("first", "i-2"));
+    assert_eq!(rivals(&tenant), None, "an unfinished enrolment has no rival");
+    tenant.sign(NODES[1], &vote("second", "i-2"));
+    assert!(rivals(&tenant).is_some_and(|machines| machines.contains("i-2")));
+    NODES[2..].iter().for_each(|node| _ = tenant.sign(node, &vote("first", "i-2")));
+    assert_eq!(rivals(&tenant), None);
+}
+
+#[test]
 fn policies_conflict_if_they_differ_and_are_in_force() {
     let mut tenant = state(&TestTenant::new().tenant);
     let first = tenant.policies.values().flatten().next().expect("a policy").clone();

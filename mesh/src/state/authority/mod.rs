@@ -499,6 +499,11 @@ impl<'g> Authority<'g> {
         &self.founders
     }
 
+    /// Returns true if a suspension of this person was not lifted. A removal does not end it.
+    pub fn has_suspension(&self, who: &PrincipalId) -> bool {
+        self.is_suspended(who, Viewpoint::End)
+    }
+
     /// Returns the admins who are not suspended.
     pub fn active_admins(&self) -> BTreeSet<PrincipalId> {
         self.all_admins().into_iter().filter(|admin| !self.is_suspended(admin, Viewpoint::End)).collect()

@@ -31,7 +31,10 @@ pub enum Command {
         keys: Vec<String>,
     },
     /// Revoke an agent's key, whatever instance uses it, until the revocation is lifted
-    #[command(after_help = "Example:\n  keymesh agent revoke who_51f0a2c4 --reason \"key copied\" --as ann.key")]
+    #[command(
+        hide = true,
+        after_help = "Example:\n  keymesh agent revoke who_51f0a2c4 --reason \"key copied\" --as ann.key"
+    )]
     Revoke {
         /// The agent: its id, a prefix of it as in `keymesh instance list`, or its key file
         agent: String,

@@ -164,7 +164,7 @@ Examples:
     /// Let the machines of an autoscaling group enrol by a rule
     #[command(subcommand)]
     Fleet(fleet::Command),
-    /// Configure agents and revoke their keys
+    /// Configure and replace agents
     #[command(subcommand)]
     Agent(agent::Command),
     /// Connect Kubernetes, KMIP, Vault, Tang and AWS KMS clients

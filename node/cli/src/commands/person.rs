@@ -68,7 +68,7 @@ Examples:
     #[command(after_help = history::HELP)]
     History(history::History),
     /// End all rights of a person whose key was stolen or who leaves, and rotate the keys that the person could have known
-    #[command(after_help = revoke::HELP)]
+    #[command(hide = true, after_help = revoke::HELP)]
     Revoke(revoke::Revoke),
     /// Protect a key file with a passphrase; the key does not change
     #[command(after_help = "\

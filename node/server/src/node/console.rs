@@ -21,6 +21,8 @@ use sha2::{Digest as _, Sha256};
 pub(crate) const SIGN_IN: &str = "/sign-in";
 /// Time within which a link must be used.
 pub(crate) const LINK_LIFETIME: Millis = Millis::seconds(60);
+/// Time within which the page that used a link may send it again. A browser drops the first answer to a double click.
+const REPEAT_LIFETIME: Millis = Millis::seconds(5);
 /// Maximum duration of a session.
 pub(crate) const SESSION_LIFETIME: Millis = Millis::seconds(8 * 3600);
 /// Maximum number of characters of an account's name.
@@ -56,6 +58,8 @@ pub struct Console {
     pub url: String,
     certificate: Mutex<ConsoleCertificate>,
     links: Tickets,
+    /// The links that were just used, each joined to the secret of the page that sent it.
+    repeats: Tickets,
     sessions: Tickets,
     /// The last refused sign-in of each reader without a role. The configuration limits the readers.
     turned_away: Mutex<BTreeMap<(TenantId, PrincipalId), (Visitor, WallTime)>>,
@@ -64,7 +68,8 @@ pub struct Console {
 impl Console {
     pub fn new(url: String, certificate: ConsoleCertificate) -> Self {
         let (links, sessions) = (Tickets::new(LINK_LIFETIME), Tickets::new(SESSION_LIFETIME));
-        Self { url, certificate: Mutex::new(certificate), links, sessions, turned_away: Mutex::default() }
+        let repeats = Tickets::new(REPEAT_LIFETIME);
+        Self { url, certificate: Mutex::new(certificate), links, repeats, sessions, turned_away: Mutex::default() }
     }
 
     /// Remembers that a person could not sign in, because the reader has no role.
@@ -122,12 +127,18 @@ impl Console {
         self.links.visitor(link, now)
     }
 
-    /// Uses a link and starts a session. Returns its secret, or `None` if the link is not valid any more.
+    /// Uses a link and starts a session. Returns its secret, or `None` if the link is not valid any more. Only the same
+    /// `page` can briefly use the link again.
     ///
     /// # Errors
     /// [`Code::Throttled`] if there are too many sessions.
-    pub fn sign_in(&self, link: &str, now: BootTime) -> Result<Option<String>, WireError> {
-        self.links.remove(link, now).map(|visitor| self.sessions.issue(visitor, now)).transpose()
+    pub fn sign_in(&self, link: &str, page: Option<&str>, now: BootTime) -> Result<Option<String>, WireError> {
+        let (first, repeat) = (self.links.remove(link, now), page.map(|page| format!("{link} {page}")));
+        if let Some((visitor, repeat)) = first.clone().zip(repeat.as_ref()) {
+            self.repeats.insert(repeat, visitor, now)?;
+        }
+        let visitor = first.or_else(|| self.repeats.visitor(&repeat?, now));
+        visitor.map(|visitor| self.sessions.issue(visitor, now)).transpose()
     }
 
     /// Returns the person of a session.
@@ -155,6 +166,11 @@ impl Tickets {
     }
 
     fn issue(&self, visitor: Visitor, now: BootTime) -> Result<String, WireError> {
+        let secret = new_secret();
+        self.insert(&secret, visitor, now).map(|()| secret)
+    }
+
+    fn insert(&self, secret: &str, visitor: Visitor, now: BootTime) -> Result<(), WireError> {
         let mut issued = self.at(now);
         let is_same = |other: &Visitor| (other.principal, &other.account) == (visitor.principal, &visitor.account);
         let own = issued.iter().filter(|(_, (other, _))| is_same(other)).map(|(hash, (_, end))| (*end, *hash));
@@ -167,9 +183,8 @@ impl Tickets {
         if issued.len() >= MAX_TICKETS {
             return Err(WireError::new(Code::Throttled, "too many people use the console; try again later"));
         }
-        let secret = BASE64URL_NOPAD.encode(&random_bytes::<32>());
-        issued.insert(hash(&secret), (visitor, now.plus(self.life)));
-        Ok(secret)
+        issued.insert(hash(secret), (visitor, now.plus(self.life)));
+        Ok(())
     }
 
     fn visitor(&self, secret: &str, now: BootTime) -> Option<Visitor> {
@@ -186,6 +201,10 @@ impl Tickets {
         issued.retain(|_, (_, end)| *end > now);
         issued
     }
+}
+
+pub(crate) fn new_secret() -> String {
+    BASE64URL_NOPAD.encode(&random_bytes::<32>())
 }
 
 fn hash(secret: &str) -> [u8; 32] {
@@ -211,20 +230,29 @@ mod tests {
         let link = console.invite(visitor(1, 2), BootTime(0)).expect("a link");
         assert_eq!(console.invited(&link, BootTime(1)), Some(visitor(1, 2)));
         assert_eq!(console.visitor(&link, BootTime(1)), None, "a link is no session");
-        let session = console.sign_in(&link, BootTime(1)).expect("room").expect("a session");
-        assert_eq!(console.sign_in(&link, BootTime(1)), Ok(None));
+        let session = console.sign_in(&link, None, BootTime(1)).expect("room").expect("a session");
+        assert_eq!(console.sign_in(&link, None, BootTime(1)), Ok(None));
         let last = BootTime(SESSION_LIFETIME.0);
         assert_eq!((console.visitor(&session, last), console.invited(&session, last)), (Some(visitor(1, 2)), None));
         assert_eq!(console.visitor(&session, last.plus(Millis(1))), None);
     }
 
     #[test]
+    fn only_the_same_page_can_repeat_a_link_and_only_briefly() {
+        let console = console();
+        let link = console.invite(visitor(1, 2), BootTime(0)).expect("a link");
+        let works = |page, at| console.sign_in(&link, page, BootTime(at)).expect("room").is_some();
+        assert!(works(Some("first"), 0) && works(Some("first"), 300));
+        assert!(!works(Some("other"), 300) && !works(None, 300) && !works(Some("first"), REPEAT_LIFETIME.0));
+    }
+
+    #[test]
     fn an_unused_link_expires_and_a_session_can_be_ended() {
         let console = console();
         let late = console.invite(visitor(1, 2), BootTime(0)).expect("a link");
-        assert_eq!(console.sign_in(&late, BootTime(LINK_LIFETIME.0)), Ok(None));
+        assert_eq!(console.sign_in(&late, None, BootTime(LINK_LIFETIME.0)), Ok(None));
         let link = console.invite(visitor(1, 2), BootTime(0)).expect("a link");
-        let session = console.sign_in(&link, BootTime(0)).expect("room").expect("a session");
+        let session = console.sign_in(&link, None, BootTime(0)).expect("room").expect("a session");
         console.sign_out(&session, BootTime(1));
         assert_eq!(console.visitor(&session, BootTime(1)), None);
     }

@@ -40,7 +40,8 @@ fn outage(life: &mut Life) -> Result<(), Fault> {
         let conditions = status.printed().value["conditions"].take();
         let short = list(&conditions).iter().find(|condition| condition["code"] == "too-few-custodians");
         let remedy = short.map(|condition| text(&condition["remedy"])).unwrap_or_default();
-        let starts_them = remedy.is_empty() || remedy.starts_with("start ") || life.model.unfinished() > 0;
+        let is_unread = list(&conditions).iter().any(|condition| condition["code"] == "unchecked");
+        let starts_them = remedy.starts_with("start ") || short.is_none() && is_unread || life.model.unfinished() > 0;
         Check::Advice.require(starts_them, format!("after a power failure, `status` advises: {remedy}"))
     })?;
     let gets = life.soon(|| compare(life, FIRST_MACHINE, FIRST_KEY))?;

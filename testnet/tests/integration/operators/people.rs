@@ -427,7 +427,7 @@ fn all_rights_of_a_person_end_and_known_keys_are_rotated(mesh: &ReadyMesh) {
     let [hugo, ida, jan] = ["hugo", "ida", "jan"].map(|name| person(net, name).with(["--tenant", "firm"]));
     run(&jan, &["namespace", "create", "secrets"], 0);
     let revoke = ["person", "revoke", "jan"];
-    let plan = json(&hugo, &["person", "revoke", "jan", "--dry-run"]);
+    let plan = json(&hugo, &["revoke", "jan", "--dry-run"]);
     assert_eq!((&plan["dry_run"], &plan["complete"]), (&json!(true), &json!(false)), "{plan}");
     assert!(run(&hugo, &["tenant", "show"], 0).contains("jan") && !run(&hugo, &revoke, 0).contains("no rights left"));
 
@@ -438,6 +438,12 @@ fn all_rights_of_a_person_end_and_known_keys_are_rotated(mesh: &ReadyMesh) {
     run(&jan, &["tenant", "show"], 1);
     let history = run(&ida, &["person", "history", "jan"], 0);
     assert!(history.contains("remove admin jan") && history.contains("create namespace secrets"), "{history}");
+
+    // The removal left the suspension in force.
+    for admin in [&hugo, &ida] {
+        run(admin, &["admin", "add", &format!("jan={}", net.key_of("jan").display())], 0);
+    }
+    run(&jan, &["namespace", "create", "returned"], 0);
 
     // A new version replaces one that the person created.
     let admin = person(net, "admin").with(["--tenant", "acme"]);

@@ -123,6 +123,13 @@ fn an_approver_cannot_remove_a_custodian_that_has_become_necessary() {
 
     let refusal = fixture.run(&admin, 2, &format!("endorse {second} {third}")).to_string();
     assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+    let addition = fixture.run(&founder, 0, &format!("admin add cem={} --mesh", net.new_person("cem").expect("a key")));
+    let addition = addition["statements"][0]["statement"].as_str().expect("an id");
+    let partly = fixture.run(&admin, 1, &format!("endorse {second} {third} {addition}"));
+    assert_eq!(
+        (&partly["endorsed"][0]["statement"], partly["refused"].as_array().map(Vec::len)),
+        (&json!(addition), Some(2))
+    );
     let said = fixture.run_among(&[0, 1], &admin, 0, &format!("approve {third}")).to_string();
     assert!(said.contains("n3 holds a share"), "{said}");
     let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("approve {second}")).to_string();

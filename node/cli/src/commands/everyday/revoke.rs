@@ -27,7 +27,9 @@ Examples:
   keymesh revoke fleet:web  # all machines of a fleet
   keymesh revoke carol      # ends all her rights, and rotates the keys that she could have known
 
-One admin is enough to stop a machine or person at once. The command shows the consequences and asks. To undo it: keymesh lift")]
+One admin is enough to stop a machine or person at once. The command shows the consequences and asks. To undo it: keymesh lift
+
+For a person, each admin can repeat it: it continues where the last one stopped, and says what waits for whom.")]
 pub struct Revoke {
     /// The machine, agent or person, by name or id
     #[arg(value_name = "MACHINE|PERSON")]
@@ -35,6 +37,9 @@ pub struct Revoke {
     /// Record this reason for a machine [default: ask at a terminal]
     #[arg(long)]
     reason: Option<String>,
+    /// Show what would end for a person, without doing it
+    #[arg(long, conflicts_with = "reason")]
+    dry_run: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -49,6 +54,12 @@ enum Target {
 /// Runs the command.
 pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
     let (text, consent) = (trim_copied(&revoke.machine), revoke.consent);
+    if revoke.dry_run {
+        let hint = "--dry-run is only for people; for a machine, the command shows the consequences and asks";
+        let preview =
+            person::revoke::run(env, &person::revoke::Revoke { who: text.to_owned(), dry_run: true, consent });
+        return preview.map_err(|error| if error.kind == ErrorKind::NotFound { error.hint(hint) } else { error });
+    }
     if fleet_of_launcher(text).is_some() {
         return fleet(env, text, revoke.reason.as_deref(), consent);
     }

@@ -17,7 +17,7 @@ use super::fields::Fields;
 use super::layout::outside;
 use super::oidc::login_state::LIFE;
 use super::parts::{command, name, problem};
-use crate::node::console::{Console, SESSION_LIFETIME, SIGN_IN, Visitor};
+use crate::node::console::{Console, SESSION_LIFETIME, SIGN_IN, Visitor, new_secret};
 use crate::ops::console::caller_of;
 
 /// The error for a link that was used or has expired.
@@ -38,7 +38,8 @@ pub(super) fn start(
     now: Now,
 ) -> Result<Response, WireError> {
     ensure_own_page(headers)?;
-    let session = form.text("link").map(|link| console.sign_in(link, now.boot)).transpose()?.flatten();
+    let session =
+        form.text("link").map(|link| console.sign_in(link, form.text("page"), now.boot)).transpose()?.flatten();
     let session = session.ok_or_else(|| WireError::new(Code::Refused, OLD_LINK))?;
     Ok(with_cookie(redirect("/"), &shared.cookie, &session, SESSION_LIFETIME, SentWith::OwnPages))
 }
@@ -110,6 +111,7 @@ fn offer(shared: &Shared, links: Vec<(String, Visitor)>) -> Response {
         @for (link, visitor) in &links {
             form.offer method="post" action=(SIGN_IN) {
                 input type="hidden" name="link" value=(link);
+                input type="hidden" name="page" value=(new_secret());
                 p { "As " (name(&shared.person(visitor))) ", in tenant " strong { (name(&tenant(&visitor.tenant))) } }
                 button type="submit" { "Sign in" }
             }

@@ -69,10 +69,10 @@ pub(super) struct Context<'c> {
 
 pub(super) async fn open(visit: &Visit) -> Result<Reply, WireError> {
     let (fields, audit) = (&visit.fields, visit.command("audit"));
-    let page = |command, content| Page::new("releases", "Key releases", vec![command], content);
+    let page = |command: Option<_>, content| Page::new("releases", "Key releases", Vec::from_iter(command), content);
     let filter = match filter_of(visit).await {
         Ok(filter) => filter,
-        Err(error) => return Ok(Reply::Page(Page { problem: Some(error), ..page(audit, form(fields)) })),
+        Err(error) => return Ok(Reply::Page(Page { problem: Some(error), ..page(Some(audit), form(fields)) })),
     };
     let amount = AMOUNTS[usize::from(fields.is_download())];
     let releases = visit.node.newest_releases(&visit.visitor, filter.clone(), amount).await?;
@@ -137,19 +137,25 @@ fn full_id(state: &TenantState, text: &str) -> Option<String> {
     found.next().filter(|_| found.next().is_none()).cloned()
 }
 
-/// Returns the command that shows the same records, and more if the filter has parts of names, which it does not know.
-fn command(command: ShellCommand, fields: &Fields, filter: &RequestFilter, releases: &Releases) -> ShellCommand {
-    let whole = |name: &str, of: fn(&Decided) -> Option<&str>| {
-        fields.text(name).filter(|text| releases.lines.first().is_some_and(|line| of(&line.decided) == Some(text)))
+/// Returns the command that shows the same records, unless the filter has parts of names, which no command knows.
+fn command(
+    command: ShellCommand,
+    fields: &Fields,
+    filter: &RequestFilter,
+    releases: &Releases,
+) -> Option<ShellCommand> {
+    let is_part = |name: &str, of: fn(&Decided) -> Option<&str>| {
+        let is_whole =
+            |text| !releases.lines.is_empty() && releases.lines.iter().all(|line| of(&line.decided) == Some(text));
+        fields.text(name).is_some_and(|text| !is_whole(text))
     };
-    let command = command
-        .optional("instance", filter.exact.instance.as_deref())
-        .optional("key", filter.exact.key.and(fields.text("key")))
-        .optional("zone", whole("zone", |decided| decided.zone.as_deref()))
-        .optional("client", whole("client", |decided| decided.client.as_deref()));
-    ["since", "until", "decision"]
-        .into_iter()
-        .fold(command, |command, option| command.optional(option, fields.text(option)))
+    let has_parts = filter.machine.is_some()
+        || filter.key.is_some()
+        || is_part("zone", |decided| decided.zone.as_deref())
+        || is_part("client", |decided| decided.client.as_deref());
+    let command = command.optional("instance", filter.exact.instance.as_deref());
+    let options = ["key", "zone", "client", "since", "until", "decision"].into_iter();
+    (!has_parts).then(|| options.fold(command, |command, option| command.optional(option, fields.text(option))))
 }
 
 pub(super) fn content(releases: &Releases, missing: &[String], fields: &Fields, context: &Context<'_>) -> Html {

@@ -2,6 +2,7 @@
 
 use keymesh_advisor::conditions::list::{LOCKED_OUT, NO_LEASE, NOT_SERVING};
 use keymesh_advisor::conditions::{self, Condition, Finding, Severity, joined};
+use keymesh_advisor::situation::losses::{Loss, Survives};
 use keymesh_advisor::situation::{Hindrance, Surroundings};
 use keymesh_advisor::words::{short, shorten_ids};
 use keymesh_entries::paths::{keyring_path, scope_path};
@@ -61,7 +62,8 @@ pub(super) fn items(overview: &Overview<'_>) -> Vec<Item> {
     let worst = others.iter().filter(|item| item.is_detail).map(|item| item.severity).fold(Severity::Warning, Ord::min);
     let silent = silent.into_iter().map(|item| Item { severity: worst, ..item });
     let erasures = overview.erasures.iter().map(|erasure| warning(erasure.describe(), String::new()));
-    let mut items: Vec<Item> = erasures.chain(silent).chain(sign_ins(overview)).chain(others).collect();
+    let mut items: Vec<Item> =
+        erasures.chain(silent).chain(sign_ins(overview)).chain(last_admins(overview)).chain(others).collect();
     // They are among the decisions.
     items.retain(|item| item.condition.is_none_or(|condition| condition.code != "proposals"));
     items.sort_by_key(|item| item.severity);
@@ -127,6 +129,15 @@ fn removed_nodes(overview: &Overview<'_>) -> impl Iterator<Item = Item> {
             "`keymesh status` shows whether the root has to move before the node is erased".to_owned(),
         )
     })
+}
+
+/// Warns if the other admins could not replace one whose key is lost. A single admin has a condition of its own.
+fn last_admins(overview: &Overview<'_>) -> Option<Item> {
+    let mut rows =
+        overview.situation.rows().into_iter().filter(|_| overview.is_whole && overview.state.admins.len() > 1);
+    let row = rows.find(|row| (row.loss, row.survives) == (Loss::Admin, Survives::No))?;
+    let remedy = format!("add another with `keymesh invite NAME --tenant {}`", shell_word(&overview.state.name));
+    Some(warning(format!("the tenant cannot spare one admin: {}", row.reason), remedy))
 }
 
 /// Returns the sign-ins that failed because a reader still has no role.

@@ -1,10 +1,10 @@
 //! What the overview says after each kind of failure.
 
 use keymesh_advisor::conditions::list::LOCKED_OUT;
-use keymesh_mesh::state::tenant::{Keyring, PolicyHead, Root, RootCommittee};
+use keymesh_mesh::state::tenant::{Admin, Keyring, PolicyHead, Root, RootCommittee};
 use keymesh_snapshots::assert_snapshot;
 use keymesh_wire::api::{ConditionStatus, LeaseStatus};
-use keymesh_wire::body::{CommitteeSpec, CustodyClass, Generation, Placement};
+use keymesh_wire::body::{CommitteeSpec, CustodyClass, Generation, Person, Placement};
 use keymesh_wire::ids::{BlobHash, KeyringId, NamespaceId, RootId, StatementId};
 use keymesh_wire::time::Millis;
 
@@ -172,6 +172,19 @@ fn each_destination_of_backups_has_its_state() {
         ["class=\"warn\"", "complete up to", "writes fail", "behind"].map(|part| all.matches(part).count()),
         [2, 2, 1, 1]
     );
+}
+
+#[test]
+fn the_last_admins_that_can_replace_each_other_are_warned() {
+    let warns = |suspended: [bool; 3]| {
+        let mut state = three_of_five();
+        for (principal, suspended) in (11..).map(id).zip(suspended) {
+            state.admins.insert(principal, Admin { person: Person { principal, name: "ann".into() }, suspended });
+        }
+        let shown = |overview: &Overview<'_>| needs_attention(overview, &attention::items(overview), Shown::default());
+        seen(&state, &[1, 2, 3, 4, 5], &[], shown).into_string().contains("cannot spare one admin")
+    };
+    assert_eq!([[false; 3], [false, false, true]].map(warns), [false, true]);
 }
 
 #[test]
