@@ -23,6 +23,7 @@ pub mod fixture;
 pub mod fleet;
 pub mod gateways;
 pub mod grow;
+pub mod history;
 pub mod join;
 pub mod live;
 pub mod many;

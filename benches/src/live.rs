@@ -21,7 +21,7 @@ use keymesh_testnet::topology::Place;
 use keymesh_wire::api::{DocumentStatements, Enrol, Enrolled, Status, Submit, Submitted};
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::envelope::Verified;
-use keymesh_wire::ids::{DocumentId, MeshId, RequestId, StatementId};
+use keymesh_wire::ids::{DocumentId, MeshId, RequestId, StatementId, TenantId};
 use keymesh_wire::membership::Members;
 use keymesh_wire::request::EnrolmentRequest;
 use keymesh_wire::sign::Identity;
@@ -29,7 +29,7 @@ use keymesh_wire::suite::Suite;
 
 use crate::draft::DocumentDraft;
 use crate::error::BenchError;
-use crate::people::{Committee, Keys, People, Tenant};
+use crate::people::{Committee, Keys, People, Tenant, ticket};
 
 /// Timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -240,38 +240,47 @@ impl Mesh {
     /// # Errors
     /// [`BenchError::Client`] if it is refused.
     pub(crate) fn enrol(&self, node: usize, tenant: &Tenant, instance: &str) -> Result<Arc<Identity>, BenchError> {
-        let agent = Arc::new(Identity::generate(&mut randomness()));
-        let facts = InstanceSpec {
-            account: ACCOUNT.to_owned(),
-            region: "eu-west-1".to_owned(),
-            zone: "eu-west-1a".to_owned(),
-            instance: instance.to_owned(),
-            image: "ami-0abcdef1234567890".to_owned(),
-            instance_type: "m7g.large".to_owned(),
-            pending: wall_now(),
-        };
-        let pkcs7 = sign_document(&self.signer, &facts.document())?.into_bytes();
-        let ticket = self.people.ticket(tenant, &format!("aws:{ACCOUNT}:{instance}"), &agent);
-        let request = EnrolmentRequest {
-            suite: Suite::V1,
-            tenant: tenant.id,
-            request: RequestId::from_bytes(random_bytes()),
-            agent: agent.principal(),
-            issued: wall(),
-            evidence: Evidence::AwsIid { pkcs7 }.bytes(),
-            ticket: Verified::sign(ticket, &self.people.deploy).bytes().to_vec(),
-            voucher: None,
-            fleet: None,
-        };
-        let enrol = Enrol { request: Verified::sign(request, &agent).bytes().to_vec() };
-        let mut client = self.client(node)?;
-        let until = Instant::now() + TIMEOUT;
-        loop {
-            match client.post_json::<_, Enrolled>("/v1/enrol", &enrol) {
-                Ok(_) => return Ok(agent),
-                Err(error) if error.retryable() && Instant::now() < until => thread::sleep(Duration::from_millis(50)),
-                Err(error) => return Err(error.into()),
-            }
+        enrol(self.client(node)?, (&self.signer, &self.people.deploy), tenant.id, instance)
+    }
+}
+
+/// Enrols an agent with evidence from `signer` and a ticket from `deploy`.
+pub(crate) fn enrol(
+    mut client: Client,
+    (signer, deploy): (&Signer, &Identity),
+    tenant: TenantId,
+    instance: &str,
+) -> Result<Arc<Identity>, BenchError> {
+    let agent = Arc::new(Identity::generate(&mut randomness()));
+    let facts = InstanceSpec {
+        account: ACCOUNT.to_owned(),
+        region: "eu-west-1".to_owned(),
+        zone: "eu-west-1a".to_owned(),
+        instance: instance.to_owned(),
+        image: "ami-0abcdef1234567890".to_owned(),
+        instance_type: "m7g.large".to_owned(),
+        pending: wall_now(),
+    };
+    let pkcs7 = sign_document(signer, &facts.document())?.into_bytes();
+    let ticket = ticket(deploy, tenant, &format!("aws:{ACCOUNT}:{instance}"), &agent);
+    let request = EnrolmentRequest {
+        suite: Suite::V1,
+        tenant,
+        request: RequestId::from_bytes(random_bytes()),
+        agent: agent.principal(),
+        issued: wall(),
+        evidence: Evidence::AwsIid { pkcs7 }.bytes(),
+        ticket: Verified::sign(ticket, deploy).bytes().to_vec(),
+        voucher: None,
+        fleet: None,
+    };
+    let enrol = Enrol { request: Verified::sign(request, &agent).bytes().to_vec() };
+    let until = Instant::now() + TIMEOUT;
+    loop {
+        match client.post_json::<_, Enrolled>("/v1/enrol", &enrol) {
+            Ok(_) => return Ok(agent),
+            Err(error) if error.retryable() && Instant::now() < until => thread::sleep(Duration::from_millis(50)),
+            Err(error) => return Err(error.into()),
         }
     }
 }

@@ -14,8 +14,8 @@ use keymesh_benches::figures::{Figures, Row, show};
 use keymesh_benches::live::Mesh;
 use keymesh_benches::people::{Committee, Keys, Tenant};
 use keymesh_benches::{
-    backups, buckets, commands, dkg, enrol, epochs, fleet, gateways, grow, join, many, peers, plot, quorum, refresh,
-    release, spread, start, storm, tenants, volumes, wan,
+    backups, buckets, commands, dkg, enrol, epochs, fleet, gateways, grow, history, join, many, peers, plot, quorum,
+    refresh, release, spread, start, storm, tenants, volumes, wan,
 };
 use keymesh_testnet::process::forbid_default_addresses;
 use keymesh_testnet::topology::THREE_CLOUDS;
@@ -123,6 +123,15 @@ enum Command {
         /// Grow the tenant to this many statements
         #[arg(long, default_value_t = 300_000, value_parser = at_least_one())]
         statements: usize,
+    },
+    /// Time commands, console pages, gateways, a start and a restore in tenants with a long history
+    History {
+        /// Measure tenants with this many machines; each has 200 audit records on each of three nodes
+        #[arg(long, num_args = 1.., default_values_t = [1000, 10_000], value_parser = RangedU64ValueParser::<usize>::new().range(100..))]
+        machines: Vec<usize>,
+        /// Keep the files of each mesh, for profiles
+        #[arg(long)]
+        keep: bool,
     },
     /// Measure the cost of many tenants on the same nodes
     Tenants {
@@ -349,6 +358,7 @@ fn run(cli: Cli) -> Result<(), BenchError> {
             let Prepared { mesh, tenant, keys, .. } = Prepared::on(five()?)?;
             show(&commands::measure(&mesh, &tenant, &keys, statements)?, json)
         }
+        Command::History { machines, keep } => show(&history::measure(programs, &machines, keep)?, json),
         Command::Tenants { tenants } => show(&tenants::measure(&five()?, tenants)?, json),
         Command::Enrol { agents } => {
             let Prepared { mesh, tenant, .. } = Prepared::on(five()?)?;

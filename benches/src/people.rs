@@ -246,22 +246,22 @@ impl People {
         self.sign(tenant, &Body::CreateKey(NewKey { nonce, keyring, name: "web-1".to_owned(), version, owner: None }))?;
         Ok(key)
     }
+}
 
-    /// Returns the ticket that `deploy` signs for an instance that it launches now.
-    pub(crate) fn ticket(&self, tenant: &Tenant, instance: &str, agent: &Identity) -> Ticket {
-        let issued = wall();
-        Ticket {
-            suite: Suite::V1,
-            tenant: tenant.id,
-            launcher: self.deploy.principal(),
-            nonce: nonce(),
-            instance: Some(instance.to_owned()),
-            agent: Some(agent.principal()),
-            issued,
-            expires: WallTime(issued.0 + TICKET.0),
-            tpm: None,
-            keyring: None,
-        }
+/// Returns the ticket that `deploy` signs for an instance that it launches now.
+pub(crate) fn ticket(deploy: &Identity, tenant: TenantId, instance: &str, agent: &Identity) -> Ticket {
+    let issued = wall();
+    Ticket {
+        suite: Suite::V1,
+        tenant,
+        launcher: deploy.principal(),
+        nonce: nonce(),
+        instance: Some(instance.to_owned()),
+        agent: Some(agent.principal()),
+        issued,
+        expires: WallTime(issued.0 + TICKET.0),
+        tpm: None,
+        keyring: None,
     }
 }
 

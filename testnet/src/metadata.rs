@@ -37,8 +37,7 @@ pub(crate) use authority::KEYS_FILE;
 pub use authority::{AZURE_FILE, Authority, GOOGLE_FILE, NITRO_TPM_FILE, SPIFFE_FILE};
 pub use clouds::{Cloud, CloudFiles, serve_cloud};
 pub(crate) use files::serve_files;
-pub(crate) use signer::SIGNER_FILE;
-pub use signer::{CERTIFICATE_FILE, Signer, SignerError, make_signer, sign_document};
+pub use signer::{CERTIFICATE_FILE, SIGNER_FILE, Signer, SignerError, make_signer, sign_document};
 pub use tsm::{registers_of, serve_quotes};
 
 const TOKEN_PATH: &str = "/latest/api/token";

@@ -257,7 +257,7 @@ impl Details {
             }
             Body::LiftSuspension(who) => {
                 self.person("person", who, names);
-                self.change("suspended", is_suspended(who), Some(false));
+                self.change("suspended", is_suspended(who).or(Some(true)), Some(false));
             }
             Body::AdoptLevel(level) => self.fact("level", level),
             Body::SetEndorsements(number) => self.change("endorsements", Some(endorsements), Some(*number)),

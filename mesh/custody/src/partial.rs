@@ -59,6 +59,8 @@ pub struct Partial<C: Suite> {
     committee: u8,
     index: MemberIndex,
     value: SecretPoint<C>,
+    /// The only encoding of the value, which takes a field inversion to compute.
+    value_bytes: Zeroizing<Vec<u8>>,
     proof: Proof<C>,
 }
 
@@ -107,7 +109,7 @@ pub fn open_partial<C: Suite>(
         statement.hash("partial nonce").part(&share.secret().expose_bytes()).part(&*seed).scalar::<C>(),
     );
     let proof = Proof::new(&[head.r()], share.secret(), &nonce, |nonces| statement.challenge(nonces));
-    Ok(Partial { committee, index: share.index(), value, proof: proof.ok_or(PartialError::Degenerate)? })
+    Ok(Partial { committee, index: share.index(), value, value_bytes, proof: proof.ok_or(PartialError::Degenerate)? })
 }
 
 impl<C: Suite> Partial<C> {
@@ -161,9 +163,8 @@ impl<C: Suite> Partial<C> {
         let (Some(share), Some(verifying)) = (public.share(index), public.verifying_share(index)) else {
             return Err(PartialError::NoSuchMember { index });
         };
-        let value = self.value.expose_bytes().ok_or(PartialError::Degenerate)?;
         let committee = self.committee;
-        let statement = Statement { head, group_keys, committee, index, verifying, value: &value, binding };
+        let statement = Statement { head, group_keys, committee, index, verifying, value: &self.value_bytes, binding };
         if self.proof.holds_for_secret(share, (head.r(), &self.value), |nonces| statement.challenge(nonces)) {
             Ok(())
         } else {
@@ -177,8 +178,7 @@ impl<C: Suite> Partial<C> {
             suite: C::SUITE_ID,
             committee: self.committee,
             index: self.index.get(),
-            // Parsing and opening reject the identity, the only point without bytes.
-            value: self.value.expose_bytes().unwrap_or_default().to_vec(),
+            value: self.value_bytes.to_vec(),
             challenge: suite::scalar_bytes::<C>(&self.proof.challenge),
             response: suite::scalar_bytes::<C>(&self.proof.response),
         }))
@@ -198,6 +198,7 @@ impl<C: Suite> Partial<C> {
             committee: raw.committee,
             index: codec::index("index", raw.index)?,
             value: SecretPoint::new(codec::point::<C>("value", &raw.value)?),
+            value_bytes: Zeroizing::new(raw.value.clone()),
             proof: codec::proof::<C>(&raw.challenge, &raw.response)?,
         })
     }

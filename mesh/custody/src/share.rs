@@ -120,7 +120,9 @@ impl<C: Suite> RootPublic<C> {
             .chunks_exact(C::POINT_LEN)
             .map(|share| codec::point::<C>("verifying share", share))
             .collect::<Result<_, _>>()?;
-        Self::new(threshold, group, shares)
+        // The decoder accepts only one encoding of each point.
+        let public = Self { threshold, group, group_bytes: raw.group, shares, share_bytes: raw.shares };
+        if public.is_consistent() { Ok(public) } else { Err(DecodeError::Inconsistent) }
     }
 
     /// Returns a digest of the canonical bytes. It changes with every sharing epoch; the permanent identifier of the

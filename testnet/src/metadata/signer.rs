@@ -29,7 +29,7 @@ use x509_cert::spki::AlgorithmIdentifierOwned;
 use super::wall_now;
 
 /// The file to which [`make_signer`] writes the key and the certificate.
-pub(crate) const SIGNER_FILE: &str = "metadata-signer.pem";
+pub const SIGNER_FILE: &str = "metadata-signer.pem";
 /// The file to which [`make_signer`] writes the certificate, for a tenant to pin.
 pub const CERTIFICATE_FILE: &str = "metadata-certificate.pem";
 

@@ -1,16 +1,19 @@
 //! Merges the audit records of all nodes by time, and reports the state of each node's hash chain.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::partial_state::PartialState;
-use keymesh_wire::api::AuditEntry;
+use keymesh_wire::api::{AuditEntry, AuditQuery};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::spelling::nearest;
+use keymesh_wire::time::WallTime;
 
 use super::filter::{Filter, Resolved};
-use crate::error::AdminError;
+use crate::error::{AdminError, ErrorKind};
 use crate::report::audit::{AuditReport, ChainReport, CopiedLog, LogsReport, RecordReport};
 use crate::session::audit_log::copies::Copied;
+use crate::session::audit_log::slices::Slices;
 use crate::session::audit_log::{Gathered, Pages, gather, placed_doors};
 use crate::session::clock;
 use crate::session::connect::NodeSelection;
@@ -22,20 +25,23 @@ use crate::text::names::{Names, key_path};
 
 /// Audit records with the names to display.
 #[derive(Debug)]
-pub struct History {
+struct History {
     /// The responses of the nodes.
-    pub gathered: Gathered,
-    pub names: Names,
+    gathered: Gathered,
+    names: Names,
     /// Notes for the user, one line each.
-    pub notes: Vec<String>,
+    notes: Vec<String>,
 }
 
 impl History {
-    /// Reads the records that match the filter.
-    pub fn read(env: &Env, part: &mut PartialTenant, filter: &Filter) -> Result<Self, AdminError> {
-        let Resolved { query, instance } = filter.resolve(part, clock::best(env))?;
+    /// Completes the responses to a query.
+    fn of(
+        env: &Env,
+        part: &mut PartialTenant,
+        Resolved { query, instance }: Resolved,
+        mut gathered: Gathered,
+    ) -> Result<Self, AdminError> {
         let names = principal_names(env, part.tenant());
-        let mut gathered = gather(env, &placed_doors(env, part.tenant(), part.doors()), &query)?;
         gathered.add_saved(env, part.tenant(), &query)?;
         gathered.expect_from(part.tenant(), &names);
         let own = gathered.nodes.iter().flat_map(|node| &node.records);
@@ -55,7 +61,7 @@ impl History {
     }
 
     /// Returns the records with the names of their nodes and keys, sorted by time.
-    pub fn records<'h>(&'h self, tenant: &'h PartialState) -> impl Iterator<Item = RecordReport> + 'h {
+    fn records<'h>(&'h self, tenant: &'h PartialState) -> impl Iterator<Item = RecordReport> + 'h {
         let own = self.gathered.nodes.iter().flat_map(|node| node.records.iter().map(|entry| (node.node, entry, None)));
         let copied = self.gathered.copied.iter();
         let copied = copied.map(|Copied { entry, keepers }| (entry.record.node, entry, Some(keepers)));
@@ -70,7 +76,7 @@ impl History {
     }
 
     /// Returns the state of each node's log.
-    pub fn logs(&self) -> LogsReport {
+    fn logs(&self) -> LogsReport {
         let chain = |node: &Pages| ChainReport {
             node: node.node,
             name: self.names.name(&node.node),
@@ -110,8 +116,52 @@ impl History {
 /// Shows the records that match the filter.
 pub fn show(env: &Env, filter: &Filter) -> Result<AuditReport, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |mut part| {
-        let history = History::read(env, &mut part, filter)?;
+        let resolved = filter.resolve(&mut part, clock::best(env))?;
+        let gathered = gather(env, &placed_doors(env, part.tenant(), part.doors()), &resolved.query).map_err(
+            |error| match error.kind {
+                ErrorKind::TooManyRecords => error.hint("--format jsonl exports any number of records"),
+                _ => error,
+            },
+        )?;
+        let history = History::of(env, &mut part, resolved, gathered)?;
         let (records, logs) = (history.records(part.tenant()).collect(), history.logs());
         Ok(AuditReport { records, logs, notes: history.notes })
+    })
+}
+
+/// Passes the records that match the filter to `take`, by time, until it returns false. Only a slice of them is in memory at a time,
+/// so the report has none.
+pub fn export(
+    env: &Env,
+    filter: &Filter,
+    take: &mut dyn FnMut(RecordReport) -> Result<bool, AdminError>,
+) -> Result<AuditReport, AdminError> {
+    let (now, signer) = (clock::best(env), env.signer()?);
+    // If the tenant has to be read again, the export continues with the unfinished slice.
+    let state = RefCell::new((None::<WallTime>, None::<AuditReport>, take));
+    partial_tenant::with(env, NodeSelection::First, |mut part| {
+        let (resolved, doors) = (filter.resolve(&mut part, now)?, placed_doors(env, part.tenant(), part.doors()));
+        let (slices, (next, earlier, take)) =
+            (Slices::new(env, (env.mesh()?, &*signer), &doors), &mut *state.borrow_mut());
+        loop {
+            let query = AuditQuery { since: next.or(resolved.query.since), ..resolved.query.clone() };
+            let gathered = slices.first(&query)?;
+            let history = History::of(env, &mut part, Resolved { query, ..resolved.clone() }, gathered)?;
+            *next = history.gathered.ends_early;
+            for record in history.records(part.tenant()) {
+                if !take(record)? {
+                    *next = None;
+                    break;
+                }
+            }
+            let report = match earlier.take() {
+                Some(report) => AuditReport { logs: report.logs.followed_by(history.logs()), ..report },
+                None => AuditReport { records: Vec::new(), logs: history.logs(), notes: history.notes },
+            };
+            if next.is_none() {
+                return Ok(report);
+            }
+            *earlier = Some(report);
+        }
     })
 }

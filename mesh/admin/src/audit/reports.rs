@@ -14,6 +14,7 @@ mod instances;
 mod keys;
 pub(crate) mod request_log;
 pub(crate) mod sources;
+mod totals;
 mod unusual;
 pub mod usage;
 
@@ -245,10 +246,10 @@ fn finish(
 ) -> Result<TenantReport, AdminError> {
     let tenant = sources.held.tenant();
     report.notes.extend(sources.gaps());
-    report.marks.extend(sources.ledger.marks());
+    report.marks.extend(sources.totals.marks());
     if let Some(path) = &html {
         let end = sources.until.unwrap_or(sources.now);
-        let zones = Zone::all(tenant, &sources.names, &sources.ledger);
+        let zones = Zone::all(tenant, &sources.names, &sources.totals);
         let lead = format!("Tenant {}, {} to {}", tenant.name, moment(sources.since), moment(end));
         // Start the timeline at the first event.
         let first = report.marks.iter().map(|mark| mark.time).min().unwrap_or(sources.since).max(sources.since);

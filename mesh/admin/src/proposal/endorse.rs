@@ -101,6 +101,10 @@ fn endorse_in_documents(
             let is_removal = |id: &&StatementId| {
                 matches!(changes.held.find(id).and_then(CheckedStatement::body), Some(Body::RemoveNode(_)))
             };
+            let error = match ids.iter().filter(is_removal).count() {
+                1 => error,
+                _ => error.hint("this is the result of all these removals together; some may be possible one by one"),
+            };
             refusals.extend(ids.iter().filter(is_removal).map(|id| (*id, not_endorsed(id, error.clone()))));
         }
         notes.extend(disk::checks(env, &changes.held.document, changes.doors(), &ids));

@@ -1,6 +1,6 @@
 //! Audit records of all nodes, and the state of each node's log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_wire::api::AuditEntry;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
@@ -59,6 +59,30 @@ pub struct LogsReport {
 }
 
 impl LogsReport {
+    /// Adds the state in which the logs were for a later part of the period. Every gap remains.
+    #[must_use]
+    pub(crate) fn followed_by(mut self, later: Self) -> Self {
+        for new in later.chains {
+            match self.chains.iter_mut().find(|known| known.node == new.node) {
+                Some(known) if known.verified => *known = new,
+                Some(_) => {}
+                None => self.chains.push(new),
+            }
+        }
+        for new in later.copied {
+            match self.copied.iter_mut().find(|known| (&known.name, known.answers) == (&new.name, new.answers)) {
+                Some(known) => {
+                    known.records += new.records;
+                    known.keepers = Vec::from_iter(BTreeSet::from_iter(known.keepers.drain(..).chain(new.keepers)));
+                }
+                None => self.copied.push(new),
+            }
+        }
+        self.not_reached.extend(later.not_reached);
+        self.damaged = Vec::from_iter(BTreeMap::from_iter(later.damaged.into_iter().chain(self.damaged)));
+        self
+    }
+
     /// Returns true if any log is broken.
     pub fn is_broken(&self) -> bool {
         self.chains.iter().any(|chain| !chain.verified) || !self.damaged.is_empty()

@@ -22,7 +22,7 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::post_quantum::loot;
 use crate::rules::layout;
 use crate::session::change_set::ChangeSet;
-use crate::session::committee::CommitteeText;
+use crate::session::committee::{CommitteeText, matched};
 use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::names::principal_names;
@@ -78,7 +78,7 @@ fn move_shares(env: &Env, which: &Selection, to: &CommitteeText) -> Result<Plan,
     let names = principal_names(env, tenant);
     let sharing = next(tenant, which, &names)?;
     let root = &tenant.roots[&sharing.root];
-    let spec = tenant.with_matched_successors(root, sharing.committee, to.resolve(tenant, &names)?);
+    let spec = matched(&changes.held.document, root, sharing.committee, to.resolve(tenant, &names)?);
     let specs = specs_after(root, sharing.committee, &spec);
     let committees: Vec<Committee> = specs.iter().map(|spec| Committee::in_tenant(spec, tenant, &names)).collect();
     layout::check(&specs, &committees, &tenant.accepted_providers)?;

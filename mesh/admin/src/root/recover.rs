@@ -32,7 +32,7 @@ use crate::report::outcome::{ChangeOutcome, SentReport};
 use crate::report::recovery_sets::AnswerReport;
 use crate::rules::layout;
 use crate::session::change_set::ChangeSet;
-use crate::session::committee::CommitteeText;
+use crate::session::committee::{CommitteeText, matched};
 use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::Env;
 use crate::session::holder_exchange::{read_answered_request, read_answers, read_request, verified_calls, write};
@@ -87,7 +87,7 @@ pub fn request(env: &mut Env, recover: Recovery) -> Result<Procedure, AdminError
     let places = places(root, &recover)?;
     let names = principal_names(env, tenant);
     let is_done = |(place, text): &(&u8, &CommitteeText)| {
-        let spec = text.resolve(tenant, &names).map(|spec| tenant.with_matched_successors(root, **place, spec));
+        let spec = text.resolve(tenant, &names).map(|spec| matched(&changes.held.document, root, **place, spec));
         spec.is_ok_and(|spec| spec == root.committees[usize::from(**place)].spec)
     };
     let open: Vec<(&u8, &CommitteeText)> = places.iter().zip(&recover.to).filter(|one| !is_done(one)).collect();
@@ -182,7 +182,7 @@ fn proposals(
     let mut specs: Vec<CommitteeSpec> = root.committees.iter().map(|committee| committee.spec.clone()).collect();
     let mut proposals = Vec::new();
     for (place, text) in places.iter().zip(&recover.to) {
-        let spec = tenant.with_matched_successors(root, *place, text.resolve(tenant, &names)?);
+        let spec = matched(document, root, *place, text.resolve(tenant, &names)?);
         if specs[usize::from(*place)] == spec {
             continue;
         }

@@ -20,7 +20,7 @@ use crate::rules::layout;
 use crate::rules::layout::LayoutError;
 use crate::rules::layout::with_obstacles;
 use crate::session::change_set::{ChangeSet, status_of};
-use crate::session::committee::CommitteeText;
+use crate::session::committee::{CommitteeText, matched};
 use crate::session::env::Env;
 use crate::session::names::{self, principal_names};
 use crate::session::{equal_proposal, presence};
@@ -74,7 +74,7 @@ pub fn prepare(
         let present = &tenant.roots[&root].committees[usize::from(committee)].spec;
         ensure_enough_remain(&Committee::in_tenant(present, tenant, &names), &gone)?;
         let wanted = to.resolve(tenant, &names).ok();
-        let wanted = wanted.map(|spec| tenant.with_matched_successors(&tenant.roots[&root], committee, spec));
+        let wanted = wanted.map(|spec| matched(&changes.held.document, &tenant.roots[&root], committee, spec));
         rivals = agreed_rivals(&changes.held.document, sharing, wanted.as_ref());
     }
     // A fenced or removed custodian cannot help to replace itself.
@@ -144,7 +144,9 @@ pub fn declare(
     if !unknown.is_empty() {
         // The reshare refuses these, too, but by then the declaration cannot be undone.
         let placed = successors.iter().filter_map(|text| names::placed_node(tenant, &names, text).ok());
-        ensure_usable(tenant, &names, placed.collect::<Vec<_>>().iter())?;
+        let placed = BTreeSet::from_iter(placed);
+        ensure_usable(tenant, &names, placed.iter())?;
+        ensure_none_is_lost(&placed, gone.iter().chain(&tenant.lost), &names)?;
     }
     if let Some(reason) = presence::running(env, mesh, gone)?.into_values().next() {
         return Err(AdminError::usage(format!("{reason}, so it is not lost. {if_it_answers}")));
@@ -178,8 +180,8 @@ pub fn declare(
     if !unknown.is_empty() {
         impact = vec![
                 format!("declare {} permanently lost", list_words(&names.list(&unknown))),
-                "Their shares no longer count, also if they return. If one of them still runs, or someone has its disk, it can \
-                 help others to decide against you."
+                "They never vote or get a share again. If one of them still runs, or someone has its disk, it still has its \
+                 old share, and can help others to decide against you."
                     .to_owned(),
                 "This cannot be undone.".to_owned(),
 ];
@@ -199,6 +201,21 @@ pub fn declare(
         let placed: Vec<NodeId> = new.iter().map(|card| card.node).collect();
         Ok(Procedure::Done(Some(proposed(sent.report(), &unknown, &placed, &done))))
     }))
+}
+
+/// Returns an error if a new committee would contain a custodian that is lost after the declaration.
+fn ensure_none_is_lost<'n>(
+    successors: &BTreeSet<NodeId>,
+    lost: impl Iterator<Item = &'n NodeId>,
+    names: &Names,
+) -> Result<(), AdminError> {
+    let both = BTreeSet::from_iter(lost.filter(|node| successors.contains(node)));
+    if both.is_empty() {
+        return Ok(());
+    }
+    let both = list_words(&names.sorted(both));
+    Err(AdminError::usage(format!("{both} would count as lost, and so cannot get a share; nothing was declared"))
+        .hint(format!("name a committee without {both}")))
 }
 
 /// Returns an error if no root could get this committee, once its nodes are placed.
@@ -268,6 +285,13 @@ mod tests {
         five.members[4].hindrance = Some(Hindrance::Displaced);
         assert!(ensure_enough_remain(&five, &[lost].into()).is_ok(), "a displaced one votes");
         assert!(ensure_enough_remain(&five, &[lost, five.members[1].node].into()).is_err(), "but it deals no share");
+    }
+
+    #[test]
+    fn no_custodian_is_both_lost_and_a_successor() {
+        let [first, second, third] = [1, 2, 3].map(|number| NodeId::from_bytes([number; 32]));
+        let check = |lost: NodeId| ensure_none_is_lost(&[first, second].into(), [&lost].into_iter(), &Names::default());
+        assert!(check(third).is_ok() && check(second).is_err());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 pub mod copies;
 pub(crate) mod saved;
+pub(crate) mod slices;
 
 use std::collections::BTreeMap;
 
@@ -27,8 +28,6 @@ use crate::text::names::Names;
 const MAX_RECORDS: usize = 1_000_000;
 /// Maximum number of keys whose records are read one by one. For more, a single query is faster.
 pub(crate) const MAX_SINGLE_KEYS: usize = 20;
-/// Number of records of one node after which [`gather_first`] ends the period.
-const SLICE_RECORDS: usize = 50_000;
 
 /// The records of one node.
 #[derive(Debug)]
@@ -80,6 +79,8 @@ pub struct Gathered {
     pub damaged: BTreeMap<NodeId, String>,
     /// The end of the period that was read, if it is before that of the query.
     pub ends_early: Option<WallTime>,
+    /// The number of records in the longest response, of a log or of copies.
+    longest: usize,
 }
 
 impl Gathered {
@@ -93,6 +94,7 @@ impl Gathered {
             copied: Vec::new(),
             damaged: BTreeMap::new(),
             ends_early: None,
+            longest: 0,
         }
     }
 
@@ -184,31 +186,6 @@ pub fn gather(env: &Env, doors: &[Door], asked: &AuditQuery) -> Result<Gathered,
     gather_up_to(env, (env.mesh()?, &*env.signer()?), doors, asked, most)?.map_err(|_| too_many(most))
 }
 
-/// Like [`gather`], for a mesh and a key that need not be the user's. If there are many records, it reads only the start of the
-/// period, up to [`Gathered::ends_early`].
-///
-/// # Errors
-/// As [`gather`]; for too many records only if they have the same time.
-pub(crate) fn gather_first(
-    env: &Env,
-    reader: (MeshId, &dyn Signer),
-    doors: &[Door],
-    asked: &AuditQuery,
-) -> Result<Gathered, AdminError> {
-    let (mut part, limit) = (asked.clone(), MAX_RECORDS / doors.len().max(1));
-    let mut most = SLICE_RECORDS.min(limit);
-    loop {
-        match gather_up_to(env, reader, doors, &part, most)? {
-            Ok(gathered) => {
-                return Ok(Gathered { ends_early: part.until.filter(|_| part.until != asked.until), ..gathered });
-            }
-            Err(cut) if cut > part.since.unwrap_or_default() => part.until = Some(cut),
-            Err(_) if most < limit => most = limit,
-            Err(_) => return Err(too_many(most)),
-        }
-    }
-}
-
 /// Reads at most this many records of each node. If there are more, the inner error is a time before which fewer are.
 fn gather_up_to(
     env: &Env,
@@ -254,8 +231,9 @@ fn gather_up_to(
         return Ok(Err(time));
     }
     let damaged = copies.iter().filter_map(|kept| Some((kept.keeper, kept.broken.clone()?))).collect();
-    let copied = copies::missing(&nodes, copies);
-    Ok(Ok(Gathered { nodes, silent, refused, copied, damaged, ends_early: None }))
+    let lengths = nodes.iter().map(|pages| pages.records.len()).chain(copies.iter().map(|kept| kept.records.len()));
+    let (longest, copied) = (lengths.max().unwrap_or(0), copies::missing(&nodes, copies));
+    Ok(Ok(Gathered { nodes, silent, refused, copied, damaged, ends_early: None, longest }))
 }
 
 fn too_many(most: usize) -> AdminError {

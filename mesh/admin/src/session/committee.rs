@@ -9,8 +9,10 @@
 
 use std::str::FromStr;
 
+use keymesh_advisor::situation::last_placement;
 use keymesh_advisor::words::{committee_text, default_faults};
-use keymesh_mesh::state::TenantState;
+use keymesh_mesh::state::tenant::Root;
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::CommitteeSpec;
 use keymesh_wire::limits;
 
@@ -114,6 +116,18 @@ impl FromStr for CommitteeText {
 /// Writes a committee as users do.
 pub fn text_of(spec: &CommitteeSpec, names: &Names) -> String {
     committee_text(spec.threshold.into(), &names.list(&spec.members), spec.faults.into())
+}
+
+/// Orders a new committee as [`TenantState::with_matched_successors`] does. That needs the providers of the present custodians, also
+/// of those that were displaced, as in a restore.
+pub(crate) fn matched(document: &Document, root: &Root, committee: u8, new: CommitteeSpec) -> CommitteeSpec {
+    let Some(mut tenant) = document.tenant().cloned() else { return new };
+    let present = root.committees.iter().flat_map(|committee| &committee.spec.members);
+    let former = Vec::from_iter(
+        present.filter(|node| !tenant.nodes.contains_key(node)).filter_map(|node| last_placement(document, node)),
+    );
+    tenant.nodes.extend(former.into_iter().map(|placed| (placed.node, placed.clone())));
+    tenant.with_matched_successors(root, committee, new)
 }
 
 impl CommitteeText {

@@ -54,7 +54,7 @@ pub enum Action {
     ReplaceRoot,
     /// Let this set of recovery holders give the root to other nodes of the tenant.
     Recover(StatementId),
-    /// Restore the mesh on new nodes, because no other node could take over in a recovery.
+    /// Restore the mesh on new nodes, because too few other nodes could take over in a recovery.
     Restore,
     /// Nothing can move the root any more.
     GiveUp,
@@ -128,7 +128,8 @@ impl Situation {
     }
 
     fn recovery(&self, root: &RootFacts, committee: &Committee) -> Action {
-        match (root.holder_set, self.others(committee).any(|node| !node.is_out())) {
+        // A committee has at least two members, and too few voters may be left to add any.
+        match (root.holder_set, self.others(committee).filter(|node| !node.is_out()).count() >= 2) {
             (None, _) => Action::GiveUp,
             (Some(set), true) => Action::Recover(set),
             (Some(_), false) => Action::Restore,

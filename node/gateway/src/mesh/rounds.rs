@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
@@ -14,8 +15,9 @@ use crate::service::ServiceError;
 
 /// Maximum number of requests in one round. The audit record has no space to name more.
 pub(crate) const MAX_SHARED: usize = 16;
-/// Maximum time for which requests wait for the previous round. Its custodians may be far away, or silent.
-const MAX_WAIT: Duration = Duration::from_millis(20);
+/// Bounds of the time for which requests wait for the previous round. Its custodians may be far away, or silent.
+const MIN_WAIT: Duration = Duration::from_millis(20);
+const MAX_WAIT: Duration = Duration::from_millis(100);
 
 type Waiting<I, O> = (I, oneshot::Sender<Result<O, ServiceError>>);
 type Queues<K, I, O> = BTreeMap<K, VecDeque<Waiting<I, O>>>;
@@ -73,17 +75,23 @@ impl<K: Ord + Clone + Send + 'static, I: Send + 'static, O: Send + 'static> Roun
     where
         F: Future<Output = Result<Vec<O>, ServiceError>> + Send + 'static,
     {
+        // Slow rounds mean busy processors, and then fuller ones save work.
+        let last_ms = Arc::new(AtomicU64::new(0));
         while let Some(waiting) = self.take_next(&kind) {
             let (inputs, senders): (Vec<I>, Vec<_>) = waiting.into_iter().unzip();
             let (is_full, round) = (inputs.len() == MAX_SHARED, run(inputs));
+            let (started, took) = (Instant::now(), last_ms.clone());
             let answering = tokio::spawn(async move {
-                match round.await {
+                let outputs = round.await;
+                took.store(started.elapsed().as_millis() as u64, Ordering::Relaxed);
+                match outputs {
                     Ok(outputs) => senders.into_iter().zip(outputs).for_each(|(to, output)| drop(to.send(Ok(output)))),
                     Err(error) => senders.into_iter().for_each(|to| drop(to.send(Err(error.clone())))),
                 }
             });
             if !is_full {
-                let _ = tokio::time::timeout(MAX_WAIT, answering).await;
+                let wait = Duration::from_millis(last_ms.load(Ordering::Relaxed) / 4).clamp(MIN_WAIT, MAX_WAIT);
+                let _ = tokio::time::timeout(wait, answering).await;
             }
         }
     }
@@ -104,7 +112,7 @@ impl<K: Ord + Clone + Send + 'static, I: Send + 'static, O: Send + 'static> Roun
 #[cfg(test)]
 mod tests {
     use tokio::task::JoinSet;
-    use tokio::time::{Instant, sleep};
+    use tokio::time::sleep;
 
     use super::*;
 
@@ -180,7 +188,7 @@ mod tests {
         tokio::spawn(doubling.clone().ask("a", 1, 0));
         while doubling.seen().len() < 2 {
             assert!(started.elapsed() < Duration::from_secs(30), "the second round waits for the first");
-            sleep(MAX_WAIT).await;
+            sleep(MIN_WAIT).await;
         }
     }
 }

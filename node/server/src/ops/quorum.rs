@@ -107,7 +107,7 @@ impl Node {
             Intake::Refuse => {
                 self.observe_use(&record).await;
                 self.may_refuse(allowance)?;
-                let refusal = self.refusal_of(&view, &asked, &mut record);
+                let refusal = self.refusal_for_agent(&view, &asked, &mut record);
                 self.audit.record(&record).await?;
                 self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
                 return Err(refusal);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use keymesh_advisor::conditions::is_cut_off;
 use keymesh_mesh::custody::collect::refusals::{describe_shortfall, wrong_class_error};
 use keymesh_mesh::release::{Decision, GrantError, Recorded, ReleaseRequest, RequestHistory, Source, decide};
 use keymesh_mesh::replica::Input;
@@ -29,7 +30,34 @@ pub struct Released {
     pub recorded: Recorded,
 }
 
+/// The answer of a node that cannot know whether its refusal is right.
+const CUT_OFF: &str = "this node cannot release the key, but it reaches at most half of the tenant's nodes, and may not know \
+                       the newest keys and policies; try again";
+
 impl Node {
+    /// Like [`Node::refusal_of`], but on the smaller side of a partition, a machine that is not revoked should try again.
+    ///
+    /// That must not depend on the key, because unknown and forbidden keys have to look the same.
+    pub(super) fn refusal_for_agent(
+        &self,
+        view: &View,
+        request: &ReleaseRequest,
+        record: &mut AuditRecord,
+    ) -> WireError {
+        let refusal = self.refusal_of(view, request, record);
+        let may_be_outdated = view.tenant(&request.tenant).is_some_and(|held| {
+            let (tenant, agent) = (held.tenant(), &request.agent);
+            let missing = tenant.nodes.keys().filter(|node| **node != self.me && !self.transport.is_connected(node));
+            is_cut_off(tenant.nodes.len(), missing.count())
+                && tenant.enrolments_of(agent).any(|(instance, _)| tenant.denial_of(agent, instance).is_none())
+        });
+        if refusal.code == Code::Refused && may_be_outdated {
+            WireError::new(Code::Unavailable, CUT_OFF)
+        } else {
+            refusal
+        }
+    }
+
     /// Releases a key: decides on the current view, waits for a lease if necessary, and opens the key once the audit
     /// record is durable.
     ///
@@ -101,7 +129,7 @@ impl Node {
                         return Err(error);
                     }
                     self.may_refuse(allowance)?;
-                    let refusal = self.refusal_of(&view, request, &mut record);
+                    let refusal = self.refusal_for_agent(&view, request, &mut record);
                     self.audit.record(&record).await?;
                     self.metrics.refusals.fetch_add(1, Ordering::Relaxed);
                     return Err(refusal);

@@ -12,7 +12,7 @@ use keymesh_wire::sign::Identity;
 use keymesh_wire::suite::Suite;
 
 use crate::support::raw::{Raw, Response};
-use crate::support::{Acme, Mesh, identity, rng, wall};
+use crate::support::{Acme, Mesh, eventually, identity, rng, wall};
 
 /// Number of requests of each kind in one measurement. A connection may be refused 256 times in a row.
 const EACH: usize = 120;
@@ -96,5 +96,24 @@ fn an_unknown_key_and_a_forbidden_one_look_the_same_and_take_the_same_time() {
             println!("{who_is}, {kind}: medians for an unknown and a forbidden key {seen:?}");
             assert!(alike, "{who_is} can tell an unknown {kind} key from a forbidden one: {seen:?}");
         }
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_refuses_no_key_finally_to_an_enrolled_machine() {
+    let mut mesh = Mesh::of(3);
+    let mut acme = Acme::begin(&mesh);
+    let (stranger, elsewhere, unknown) = (identity(150), identity(151), KeyId::from_bytes([3; 32]));
+    acme.tenant.bind(&elsewhere, "i-151", "b");
+    mesh.until_equal(&[0, 1, 2], 2);
+    mesh.stop(1);
+    mesh.stop(2);
+    let answer = |who, key, quorum| ask(&mut mesh.raw_session(0, acme.tenant.id, who), &acme, who, key, quorum);
+    for (forbidden, quorum) in [(acme.leased.key, false), (acme.blind.key, true)] {
+        let said = eventually("an answer that is not final", || {
+            Some(answer(&elsewhere, unknown, quorum)).filter(|said| said.error().code == Code::Unavailable)
+        });
+        assert_eq!(said.bytes(), answer(&elsewhere, forbidden, quorum).bytes());
+        assert_eq!(answer(&stranger, unknown, quorum).error().code, Code::Refused);
     }
 }

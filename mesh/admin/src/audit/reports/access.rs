@@ -308,11 +308,13 @@ pub fn report(sources: &Sources, keys: Option<Vec<KeyId>>, logs: &ApprovalLogs) 
     let mut last: BTreeMap<(KeyId, &str), WallTime> = BTreeMap::new();
     let mut last_release = last.clone();
     let chosen = BTreeSet::from_iter(&keys);
-    for request in sources.ledger.allowed().filter(|request| request.key.is_some_and(|key| chosen.contains(&key))) {
-        if let (Some(key), Some(instance)) = (request.key, request.instance.as_deref()) {
-            last.insert((key, instance), request.time);
+    for (request, total) in sources.totals.groups().filter(|(request, _)| request.is_allowed()) {
+        if let (Some(key), Some(instance)) =
+            (request.key.filter(|key| chosen.contains(key)), request.instance.as_deref())
+        {
+            last.insert((key, instance), total.last);
             if request.delivery != Delivery::Failed {
-                last_release.insert((key, instance), request.time);
+                last_release.insert((key, instance), total.last);
             }
         }
     }

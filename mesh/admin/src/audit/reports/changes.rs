@@ -230,7 +230,7 @@ pub fn report(sources: &Sources) -> Report {
             state,
         });
     }
-    let marks = entries.changes.iter().map(|change| Mark { time: change.time, event: Event::Changed });
+    let marks = entries.changes.iter().map(|change| Mark { time: change.time, event: Event::Changed, count: 1 });
     Report {
         sections: entries.sections(),
         marks: marks.collect(),

@@ -8,7 +8,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_wire::time::WallTime;
 use maud::{DOCTYPE, Html, html};
 
-use super::request_log::RequestLog;
+use super::totals::Totals;
 use super::{Report, Section};
 use crate::text::format::{count, printable};
 use crate::text::names::Names;
@@ -25,7 +25,7 @@ const HEIGHT: u64 = 120;
 const WIDTH: usize = 1008;
 
 /// The kind of an event.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Event {
     /// A key was released.
     Released,
@@ -35,11 +35,12 @@ pub enum Event {
     Changed,
 }
 
-/// An event on the timeline.
+/// Equal events at about the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mark {
     pub time: WallTime,
     pub event: Event,
+    pub count: u64,
 }
 
 /// A zone on the map.
@@ -54,7 +55,7 @@ pub struct Zone {
 
 impl Zone {
     /// Returns the zones with nodes of the tenant or with instances that requested keys.
-    pub fn all(tenant: &TenantState, names: &Names, ledger: &RequestLog) -> Vec<Self> {
+    pub fn all(tenant: &TenantState, names: &Names, totals: &Totals) -> Vec<Self> {
         let mut zones: BTreeMap<&str, Self> = BTreeMap::new();
         let new = |zone: &str| {
             let (provider, name) = zone.split_once('/').unwrap_or(("", zone));
@@ -64,11 +65,11 @@ impl Zone {
             let here = tenant.nodes.iter().filter(|(_, other)| other.zone == placed.zone).map(|(node, _)| node);
             zones.entry(&placed.zone).or_insert_with(|| Self { nodes: names.sorted(here), ..new(&placed.zone) });
         }
-        for request in &ledger.requests {
+        for (request, total) in totals.groups() {
             let Some(zone) = request.zone.as_deref() else { continue };
             let zone = zones.entry(zone).or_insert_with(|| new(zone));
-            zone.released += u64::from(request.delivery == Delivery::Released);
-            zone.refused += u64::from(request.delivery == Delivery::Refused);
+            zone.released += total.count * u64::from(request.delivery == Delivery::Released);
+            zone.refused += total.count * u64::from(request.delivery == Delivery::Refused);
         }
         zones.into_values().collect()
     }
@@ -148,7 +149,7 @@ fn bars(marks: &[Mark], (from, to): (WallTime, WallTime)) -> Vec<[u64; 3]> {
     for mark in marks.iter().filter(|mark| mark.time >= from) {
         // A node's clock may be ahead of this machine's.
         let place = (u128::from(mark.time.0 - from.0) * BARS as u128 / u128::from(length)).min(BARS as u128 - 1);
-        bars[place as usize][mark.event as usize] += 1;
+        bars[place as usize][mark.event as usize] += mark.count;
     }
     bars
 }

@@ -123,7 +123,7 @@ type Used<'r> = (&'r str, &'r str, Option<&'r str>, Option<KeyId>);
 pub fn report(sources: &Sources) -> Report {
     let tenant = sources.held.tenant();
     let mut found: BTreeMap<Used<'_>, InstanceEntry> = BTreeMap::new();
-    for request in &sources.ledger.requests {
+    for (request, total) in sources.totals.groups() {
         let Some(instance) = request.instance.as_deref() else { continue };
         let zone = request.zone.as_deref().unwrap_or("-");
         let client = request.client.as_deref();
@@ -137,15 +137,15 @@ pub fn report(sources: &Sources) -> Report {
             refused: 0,
             failed: 0,
             uncertain: 0,
-            first: request.time,
-            last: request.time,
+            first: total.first,
+            last: total.last,
         });
-        entry.last = request.time;
+        (entry.first, entry.last) = (entry.first.min(total.first), total.last);
         match request.delivery {
-            Delivery::Released => entry.releases += 1,
-            Delivery::Uncertain => entry.uncertain += 1,
-            Delivery::Failed => entry.failed += 1,
-            Delivery::Refused => entry.refused += 1,
+            Delivery::Released => entry.releases += total.count,
+            Delivery::Uncertain => entry.uncertain += total.count,
+            Delivery::Failed => entry.failed += total.count,
+            Delivery::Refused => entry.refused += total.count,
         }
     }
     let entries = InstanceEntries { instances: found.into_values().collect() };

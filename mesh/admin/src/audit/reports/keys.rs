@@ -67,7 +67,8 @@ pub fn report(sources: &Sources) -> Report {
     let past = sources.until.and_then(|until| document_at(&sources.held.document, until));
     let tenant = past.as_ref().and_then(Document::tenant).unwrap_or_else(|| sources.held.tenant());
     // A machine needs a key even if its request failed.
-    let used: BTreeSet<KeyId> = sources.ledger.allowed().filter_map(|request| request.key).collect();
+    let used: BTreeSet<KeyId> =
+        sources.totals.groups().filter_map(|(request, _)| request.key.filter(|_| request.is_allowed())).collect();
     let ending_keys = lifetimes::ending(tenant, sources.until.unwrap_or(sources.now));
     let mut entries = KeyEntries { unused_keys: Vec::new(), keys: tenant.keys.len(), new_keys: 0, ending_keys };
     for (id, key) in tenant.keys.iter().filter(|(id, key)| key.state != KeyState::Destroyed && !used.contains(id)) {

@@ -13,9 +13,9 @@ use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
 
-use super::html::{Event, Mark};
 use crate::error::{AdminError, ErrorKind};
-use crate::session::audit_log::{Gathered, Pages, gather_first};
+use crate::session::audit_log::slices::Slices;
+use crate::session::audit_log::{Gathered, Pages};
 use crate::session::env::{Door, Env};
 use crate::text::format::{count, list_words, printable};
 use crate::text::names::Names;
@@ -24,7 +24,7 @@ use crate::text::names::Names;
 const MAX_REQUESTS: usize = 2_000_000;
 
 /// An instance's request for a key.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Request {
     /// The time of the first record that allows it, or else of the first refusal.
     pub time: WallTime,
@@ -106,10 +106,8 @@ impl Log {
 /// The requests, by time.
 #[derive(Debug, Default)]
 pub struct RequestLog {
-    /// The requests in the reported period.
+    /// Empty after [`RequestLog::stream`].
     pub requests: Vec<Request>,
-    /// The requests in the preceding period.
-    pub earlier: Vec<Request>,
     logs: Vec<Log>,
     silent: Vec<String>,
     /// The number of records from copies.
@@ -120,7 +118,7 @@ impl RequestLog {
     /// Reads the logs of all nodes of the tenant that answer.
     ///
     /// # Errors
-    /// Like [`gather_first`], or if the requests are too many for the memory.
+    /// Like [`Slices::first`], or if the requests are too many for the memory.
     pub fn read(
         env: &Env,
         doors: &[Door],
@@ -129,12 +127,13 @@ impl RequestLog {
         since: WallTime,
         asked: RequestFilter,
     ) -> Result<Self, AdminError> {
-        Self::collect(tenant, since, asked, |query| {
-            let mut gathered = gather_first(env, (env.mesh()?, &*env.signer()?), doors, query)?;
-            gathered.add_saved(env, tenant, query)?;
-            gathered.expect_from(tenant, names);
-            Ok(gathered)
-        })
+        let signer = env.signer()?;
+        Self::collect(
+            tenant,
+            since,
+            asked,
+            of_nodes(env, Slices::new(env, (env.mesh()?, &*signer), doors), tenant, names),
+        )
     }
 
     /// Like [`RequestLog::read`], from the records that `gather` returns.
@@ -147,40 +146,54 @@ impl RequestLog {
         asked: RequestFilter,
         gather: impl Fn(&AuditQuery) -> Result<Gathered, AdminError>,
     ) -> Result<Self, AdminError> {
+        let mut requests = Vec::new();
+        let log = Self::stream(tenant, since, asked, gather, &mut |request| {
+            requests.extend(Some(request).filter(|request| request.time >= since));
+            ensure_fits(requests.len())
+        })?;
+        requests.sort_by_key(|request| request.time);
+        Ok(Self { requests, ..log })
+    }
+
+    /// Passes each request to `take` once all its records are read, and keeps none. They come roughly by time. Those before `since`
+    /// belong to [`RequestFilter::history`], and may be incomplete.
+    ///
+    /// # Errors
+    /// Those of `gather` and `take`.
+    pub(super) fn stream(
+        tenant: &TenantState,
+        since: WallTime,
+        asked: RequestFilter,
+        gather: impl Fn(&AuditQuery) -> Result<Gathered, AdminError>,
+        take: &mut dyn FnMut(Request) -> Result<(), AdminError>,
+    ) -> Result<Self, AdminError> {
         let RequestFilter { instance, key, launcher, until, history } = asked;
         let mut query = AuditQuery { tenant: Some(tenant.tenant), instance, key, launcher, ..AuditQuery::default() };
-        let (mut ledger, mut merged) = (Self::default(), MergedRequests::new());
-        let has_begun = |time: WallTime| time >= since;
+        let (mut ledger, mut merged, mut waits) = (Self::default(), MergedRequests::new(), BTreeSet::new());
         let has_ended = |time: WallTime| until.is_some_and(|until| time >= until);
+        let is_request = |record: &AuditRecord| matches!(record.kind, AuditKind::Release | AuditKind::QuorumPartial);
         // The parts for one request can be recorded on both sides of the period's start or end.
-        for (kind, margin) in [(AuditKind::Release, Millis(0)), (AuditKind::QuorumPartial, SAME_REQUEST)] {
-            query.kind = Some(kind);
-            query.until = until.map(|until| until.plus(margin));
-            let (mut next, mut logs) = (Some(WallTime(since.0.saturating_sub(history.0.max(margin.0)))), None);
-            while next.is_some() {
-                query.since = next;
-                let gathered = gather(&query)?;
-                next = gathered.ends_early;
-                ledger.silent.extend(gathered.silent.keys().cloned());
-                ledger.copied += gathered.copied.len();
-                logs = Some(Log::in_all(logs, &gathered.nodes));
-                let mut records = Vec::from_iter(gathered.into_records());
-                records.retain(|one| one.outcome == Outcome::Allowed || (has_begun(one.time) && !has_ended(one.time)));
-                merge(&mut merged, records);
-                if merged.len() > MAX_REQUESTS {
-                    let what = format!("the period has more than {MAX_REQUESTS} requests");
-                    return Err(AdminError::new(ErrorKind::TooManyRecords, what)
-                        .hint("choose a shorter one, or one key or machine"));
-                }
-            }
-            ledger.logs = logs.unwrap_or_default();
+        query.until = until.map(|until| until.plus(SAME_REQUEST));
+        let (mut next, mut logs) = (Some(WallTime(since.0.saturating_sub(history.0.max(SAME_REQUEST.0)))), None);
+        while next.is_some() {
+            query.since = next;
+            let gathered = gather(&query)?;
+            next = gathered.ends_early;
+            ledger.silent =
+                Vec::from_iter(BTreeSet::from_iter(ledger.silent.drain(..).chain(gathered.silent.keys().cloned())));
+            ledger.copied += gathered.copied.iter().filter(|copied| is_request(&copied.entry.record)).count();
+            ledger.logs = Log::in_all(logs, &gathered.nodes);
+            logs = Some(ledger.logs.clone());
+            let counts =
+                |one: &AuditRecord| one.outcome == Outcome::Allowed || (one.time >= since && !has_ended(one.time));
+            merge(&mut merged, gathered.into_records().filter(|one| is_request(one) && counts(one)).collect());
+            ensure_fits(merged.len())?;
+            let complete = merged.extract_if(.., |_, one| next.is_none_or(|next| one.last.plus(SAME_REQUEST) < next));
+            let requests = judge(complete.map(|(_, one)| one).collect(), &mut waits, tenant, |node, time| {
+                ledger.lacks_log(node, time)
+            });
+            requests.into_iter().filter(|request| !has_ended(request.time)).try_for_each(&mut *take)?;
         }
-        ledger.silent = Vec::from_iter(BTreeSet::from_iter(std::mem::take(&mut ledger.silent)));
-        let mut requests = judge(merged, tenant, |node, time| ledger.lacks_log(node, time));
-        requests.retain(|request| !has_ended(request.time));
-        let begin = requests.partition_point(|request| !has_begun(request.time));
-        ledger.requests = requests.split_off(begin);
-        ledger.earlier = requests;
         Ok(ledger)
     }
 
@@ -254,18 +267,30 @@ impl RequestLog {
         notes.extend(missing);
         notes
     }
+}
 
-    /// Returns the releases and refusals as events on the timeline.
-    pub fn marks(&self) -> impl Iterator<Item = Mark> {
-        self.requests.iter().filter_map(|request| {
-            let event = match request.delivery {
-                Delivery::Released => Event::Released,
-                Delivery::Refused => Event::Refused,
-                Delivery::Uncertain | Delivery::Failed => return None,
-            };
-            Some(Mark { time: request.time, event })
-        })
+/// Returns a source of records for [`RequestLog::stream`]: the tenant's nodes, and the saved logs of former ones.
+pub(super) fn of_nodes(
+    env: &Env,
+    slices: Slices<'_>,
+    tenant: &TenantState,
+    names: &Names,
+) -> impl Fn(&AuditQuery) -> Result<Gathered, AdminError> {
+    move |query| {
+        let mut gathered = slices.first(query)?;
+        gathered.add_saved(env, tenant, query)?;
+        gathered.expect_from(tenant, names);
+        Ok(gathered)
     }
+}
+
+/// Returns an error if this many requests are too many for the memory.
+pub(super) fn ensure_fits(requests: usize) -> Result<(), AdminError> {
+    if requests <= MAX_REQUESTS {
+        return Ok(());
+    }
+    Err(AdminError::new(ErrorKind::TooManyRecords, format!("the period has more than {MAX_REQUESTS} requests"))
+        .hint("choose a shorter one, or one key or machine"))
 }
 
 /// The records of one request.
@@ -276,6 +301,8 @@ struct Merged {
     senders: BTreeSet<NodeId>,
     task: Option<String>,
     wait: Option<RequestId>,
+    /// The time of its last record.
+    last: WallTime,
 }
 
 impl Merged {
@@ -292,10 +319,11 @@ impl Merged {
             delivery: Delivery::Refused,
             reason: None,
         };
-        Self { request, senders: BTreeSet::new(), task: record.task.clone(), wait: wait_of(record) }
+        Self { request, senders: BTreeSet::new(), task: record.task.clone(), wait: wait_of(record), last: record.time }
     }
 
     fn add(&mut self, record: AuditRecord) {
+        self.last = self.last.max(record.time);
         let known = &mut self.request;
         // A refusal from an earlier part of the period does not describe a request that a node allowed.
         if record.outcome == Outcome::Allowed && known.delivery == Delivery::Refused && self.senders.is_empty() {
@@ -327,11 +355,14 @@ fn merge(merged: &mut MergedRequests, mut records: Vec<AuditRecord>) {
     }
 }
 
-/// Returns the requests with their results. `lacks_log` selects the nodes whose record from a time may be missing.
-fn judge(merged: MergedRequests, tenant: &TenantState, lacks_log: impl Fn(&NodeId, WallTime) -> bool) -> Vec<Request> {
-    let mut merged: Vec<Merged> = merged.into_values().collect();
+/// Returns the requests with their results, except repetitions of known `waits`. `lacks_log` selects the nodes whose record from a time may be missing.
+fn judge(
+    mut merged: Vec<Merged>,
+    waits: &mut BTreeSet<RequestId>,
+    tenant: &TenantState,
+    lacks_log: impl Fn(&NodeId, WallTime) -> bool,
+) -> Vec<Request> {
     merged.sort_by_key(|one| one.request.time);
-    let mut waits = BTreeSet::new();
     merged.retain(|one| one.wait.is_none_or(|wait| waits.insert(wait)));
     let judged = |Merged { mut request, senders, task, .. }: Merged| {
         if !senders.is_empty() {

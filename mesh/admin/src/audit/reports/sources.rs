@@ -4,9 +4,11 @@ use keymesh_advisor::former_nodes::{self, MissingLog};
 use keymesh_wire::ids::NodeId;
 use keymesh_wire::time::WallTime;
 
-use super::request_log::{RequestFilter, RequestLog};
+use super::request_log::{RequestFilter, RequestLog, of_nodes};
+use super::totals::Totals;
 use crate::error::AdminError;
 use crate::session::audit_log::placed_doors;
+use crate::session::audit_log::slices::Slices;
 use crate::session::author::with_former;
 use crate::session::connect::{self, FetchedDocument, NodeSelection, Reader};
 use crate::session::env::{Door, Env};
@@ -23,8 +25,10 @@ pub struct Sources {
     /// Former nodes of the tenant that did not return their logs.
     pub(super) former: Vec<MissingLog>,
     pub names: Names,
-    /// The requests in the audit logs.
+    /// The state of the audit logs.
     pub ledger: RequestLog,
+    /// Their requests.
+    pub totals: Totals,
     /// The start of the period.
     pub since: WallTime,
     /// Its end, if it is in the past.
@@ -43,14 +47,17 @@ impl Sources {
         let names = with_former(principal_names(env, held.tenant()), &held.document);
         let unread = unread(env, &held, &names);
         let (ledger, former) = (RequestLog::default(), Vec::new());
-        Ok((Self { held, unread, former, names, ledger, since, until, now }, doors))
+        Ok((Self { held, unread, former, names, ledger, totals: Totals::default(), since, until, now }, doors))
     }
 
     /// Reads the audit logs of the period.
     pub fn read(&mut self, env: &Env, doors: &[Door], asked: RequestFilter) -> Result<(), AdminError> {
         let asked = RequestFilter { until: self.until, ..asked };
         let tenant = self.held.tenant();
-        self.ledger = RequestLog::read(env, doors, tenant, &self.names, self.since, asked)?;
+        let signer = env.signer()?;
+        let gather = of_nodes(env, Slices::new(env, (env.mesh()?, &*signer), doors), tenant, &self.names);
+        let add = &mut |request| self.totals.add(request, self.since);
+        self.ledger = RequestLog::stream(tenant, self.since, asked, gather, add)?;
         let has_log = |node: &NodeId| self.ledger.has_log_of(node);
         self.former =
             former_nodes::without_log(&self.held.document, tenant, &self.names, (self.since, self.until), has_log);

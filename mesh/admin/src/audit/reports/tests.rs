@@ -11,7 +11,8 @@ use super::html::{Event, Mark, Zone, render};
 use super::instances::{InstanceEntries, InstanceEntry};
 use super::keys::{KeyEntries, UnusedKey};
 use super::request_log::Request;
-use super::unusual::{RefusedRequests, UnusualEntries, UnusualRelease, odd};
+use super::totals::{Total, Totals};
+use super::unusual::{RefusedRequests, UnusualEntries, UnusualRelease, UsualZones};
 use super::{Entries, Report, Section, TenantReport};
 use crate::report::keys::{ErasedBy, ErasureReport};
 use crate::testing::golden::assert_matches;
@@ -34,7 +35,28 @@ fn request(day: u64, zone: &str) -> Request {
 }
 
 #[test]
+fn totals_do_not_grow_with_equal_requests() {
+    let (mut totals, first) = (Totals::default(), request(1, "a"));
+    let last = WallTime(first.time.0 + 49_999_000);
+    for time in (first.time.0..=last.0).step_by(1000) {
+        totals.add(Request { time: WallTime(time), ..first.clone() }, WallTime(0)).expect("it fits");
+    }
+    assert_eq!(
+        Vec::from_iter(totals.groups().map(|(_, total)| *total)),
+        [Total { count: 50_000, first: first.time, last }]
+    );
+    assert_eq!(totals.marks().map(|mark| mark.count).sum::<u64>(), 50_000);
+    assert!(totals.marks().count() <= 10_000);
+}
+
+#[test]
 fn a_new_zone_is_unusual_for_a_week() {
+    let odd = |earlier: &[Request], requests: &[Request]| {
+        let mut zones = UsualZones::default();
+        earlier.iter().for_each(|request| zones.add_earlier(request));
+        requests.iter().for_each(|request| zones.add(request));
+        zones.odd
+    };
     let requests = [request(0, "a"), request(1, "b"), request(2, "a"), request(7, "b"), request(9, "b")];
     let found = odd(&[], &requests);
     let (place, odd_one) = found.first_key_value().expect("zone b is new on day 1");
@@ -89,8 +111,8 @@ fn a_page_loads_nothing_and_escapes_text() {
         empty: "none",
     };
     let marks = vec![
-        Mark { time: WallTime(5), event: Event::Released },
-        Mark { time: WallTime(u64::MAX), event: Event::Refused },
+        Mark { time: WallTime(5), event: Event::Released, count: 1 },
+        Mark { time: WallTime(u64::MAX), event: Event::Refused, count: 1 },
     ];
     let report = Report { sections: vec![section], notes: vec![evil.to_owned()], marks, ..Report::default() };
     let page = render("Report", evil, &report, &[Zone::default()], (WallTime(0), WallTime(10)));

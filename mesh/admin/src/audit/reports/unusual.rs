@@ -33,32 +33,37 @@ pub(crate) struct Odd {
     pub usual: Vec<String>,
 }
 
-/// Finds releases outside the usual zones, by key, zone and instance. Both lists have to be sorted by time.
-pub(crate) fn odd(earlier: &[Request], requests: &[Request]) -> BTreeMap<(KeyId, String, String), Odd> {
-    // The first release of each key in each zone, or zero if the zone was usual from the start.
-    let mut zones: BTreeMap<KeyId, BTreeMap<&str, WallTime>> = BTreeMap::new();
-    for request in earlier.iter().filter(|request| request.is_allowed()) {
-        if let (Some(key), Some(zone)) = (request.key, request.zone.as_deref()) {
-            zones.entry(key).or_default().insert(zone, WallTime(0));
+/// Finds releases outside the usual zones, among requests that are added in the order of their times.
+#[derive(Debug, Default)]
+pub(crate) struct UsualZones {
+    /// The first release of each key in each zone, or zero if the zone was usual from the start.
+    zones: BTreeMap<KeyId, BTreeMap<String, WallTime>>,
+    /// The findings by key, zone and instance.
+    pub odd: BTreeMap<(KeyId, String, String), Odd>,
+}
+
+impl UsualZones {
+    /// Adds a request of the preceding period.
+    pub fn add_earlier(&mut self, request: &Request) {
+        if let (Some(key), Some(zone), true) = (request.key, &request.zone, request.is_allowed()) {
+            self.zones.entry(key).or_default().insert(zone.clone(), WallTime(0));
         }
     }
-    let mut found: BTreeMap<(KeyId, String, String), Odd> = BTreeMap::new();
-    for request in requests.iter().filter(|request| request.is_allowed()) {
-        let (Some(key), Some(zone)) = (request.key, request.zone.as_deref()) else { continue };
-        let known = zones.entry(key).or_default();
+
+    pub fn add(&mut self, request: &Request) {
+        let (Some(key), Some(zone), true) = (request.key, &request.zone, request.is_allowed()) else { return };
+        let known = self.zones.entry(key).or_default();
         let begun = if known.is_empty() { WallTime(0) } else { request.time };
         let is_usual = |since: &WallTime| request.time.0.saturating_sub(since.0) >= USUAL_AFTER.0;
-        if is_usual(known.entry(zone).or_insert(begun)) {
-            continue;
+        if is_usual(known.entry(zone.clone()).or_insert(begun)) {
+            return;
         }
-        let usual = known.iter().filter(|(_, since)| is_usual(since)).map(|(zone, _)| (*zone).to_owned()).collect();
-        let place = (key, zone.to_owned(), cell(request.instance.as_ref()));
+        let usual = known.iter().filter(|(_, since)| is_usual(since)).map(|(zone, _)| zone.clone()).collect();
         let new = Odd { releases: 0, first: request.time, last: request.time, usual };
-        let odd = found.entry(place).or_insert(new);
+        let odd = self.odd.entry((key, zone.clone(), cell(request.instance.as_ref()))).or_insert(new);
         odd.releases += u64::from(request.delivery == Delivery::Released);
-        odd.last = request.time;
+        odd.last = odd.last.max(request.time);
     }
-    found
 }
 
 /// Unusual releases and refused requests.
@@ -124,7 +129,7 @@ impl UnusualEntries {
 
 pub fn report(sources: &Sources) -> Report {
     let tenant = sources.held.tenant();
-    let odd = odd(&sources.ledger.earlier, &sources.ledger.requests);
+    let odd = sources.totals.zones.odd.clone();
     let unusual = odd.into_iter().map(|((key, zone, instance), odd)| UnusualRelease {
         key,
         key_path: key_path(tenant, &key),
@@ -136,10 +141,10 @@ pub fn report(sources: &Sources) -> Report {
         usual_zones: odd.usual,
     });
     let mut refused: BTreeMap<(&str, &str), (u64, WallTime)> = BTreeMap::new();
-    for request in sources.ledger.requests.iter().filter(|request| !request.is_allowed()) {
+    for (request, total) in sources.totals.groups().filter(|(request, _)| !request.is_allowed()) {
         let who = request.instance.as_deref().unwrap_or("-");
         let (times, last) = refused.entry((who, request.reason.as_deref().unwrap_or("-"))).or_default();
-        (*times, *last) = (*times + 1, request.time);
+        (*times, *last) = (*times + total.count, total.last);
     }
     let refused = refused.into_iter().map(|((instance, reason), (times, last))| RefusedRequests {
         instance: instance.to_owned(),

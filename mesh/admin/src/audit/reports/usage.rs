@@ -8,17 +8,18 @@ mod holdings;
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::former_nodes;
-use keymesh_advisor::requests::{Delivery, SAME_REQUEST};
+use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::ids::{BlobHash, DocumentId, TenantId};
 use keymesh_wire::rfc3339;
-use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
 use self::holdings::Holdings;
-use super::request_log::{Request, RequestFilter, RequestLog};
-use crate::error::{AdminError, ErrorKind};
-use crate::session::audit_log::{gather_first, placed_doors_in};
+use super::request_log::{Request, RequestFilter, RequestLog, of_nodes};
+use crate::error::AdminError;
+use crate::session::audit_log::placed_doors_in;
+use crate::session::audit_log::slices::Slices;
 use crate::session::author::with_departed;
 use crate::session::clock;
 use crate::session::env::{Door, Env};
@@ -34,8 +35,6 @@ use crate::text::view::View;
 
 /// Maximum number of months in a report.
 const MAX_MONTHS: usize = 36;
-/// The shortest time for which records are read separately.
-const MIN_PART: Millis = Millis::seconds(60);
 
 /// What tenants used.
 #[derive(Debug, Serialize)]
@@ -169,26 +168,22 @@ impl UsageReport {
         let doors = placed_doors_in(env, mesh, tenant, doors);
         let (names, place) =
             (with_departed(mesh.map(Names::of_mesh).unwrap_or_default(), env), printable(&tenant.name));
-        let read = |begin, end| {
-            // A request counts in the month of its first record.
-            let asked = RequestFilter { until: Some(end), history: SAME_REQUEST, ..RequestFilter::default() };
-            RequestLog::collect(tenant, begin, asked, |query| {
-                let mut gathered = gather_first(env, (source.mesh, source.signer()), &doors, query)?;
-                gathered.add_saved(env, tenant, query)?;
-                gathered.expect_from(tenant, &names);
-                Ok(gathered)
-            })
-        };
+        let gather = of_nodes(env, Slices::new(env, (source.mesh, source.signer()), &doors), tenant, &names);
         let (mut used, mut nodes) = (Vec::new(), BTreeSet::new());
         for month in months {
             let mut requests = RequestCounts::default();
-            in_parts(month.begin, month.end, &read, &mut |log: RequestLog| {
-                log.requests.iter().for_each(|request| requests.add(request));
-                self.complete &= log.is_complete();
-                self.is_broken |= log.is_broken();
-                nodes.extend(log.nodes());
-                self.notes.extend(log.notes(&names).into_iter().map(|note| format!("{place}: {note}")));
+            let asked = RequestFilter { until: Some(month.end), ..RequestFilter::default() };
+            let log = RequestLog::stream(tenant, month.begin, asked, &gather, &mut |request| {
+                // A request counts in the month of its first record.
+                if request.time >= month.begin {
+                    requests.add(&request);
+                }
+                Ok(())
             })?;
+            self.complete &= log.is_complete();
+            self.is_broken |= log.is_broken();
+            nodes.extend(log.nodes());
+            self.notes.extend(log.notes(&names).into_iter().map(|note| format!("{place}: {note}")));
             if requests.uncertain > 0 {
                 let (name, uncertain) = (&month.name, requests.uncertain);
                 self.notes.insert(format!(
@@ -231,26 +226,6 @@ fn months(since: WallTime, now: WallTime) -> Vec<Month> {
         months.push(Month { name, begin, end: rfc3339::midnight(year, month, 1).unwrap_or(WallTime(u64::MAX)) });
     }
     months
-}
-
-/// Passes the requests between two times to `take`. Reads them in parts if there are too many for this machine's memory.
-fn in_parts(
-    begin: WallTime,
-    end: WallTime,
-    read: &impl Fn(WallTime, WallTime) -> Result<RequestLog, AdminError>,
-    take: &mut impl FnMut(RequestLog),
-) -> Result<(), AdminError> {
-    match read(begin, end) {
-        Err(AdminError { kind: ErrorKind::TooManyRecords, .. }) if begin.distance(end) > MIN_PART => {
-            let middle = WallTime(begin.0.midpoint(end.0));
-            in_parts(begin, middle, read, take)?;
-            in_parts(middle, end, read, take)
-        }
-        log => {
-            take(log?);
-            Ok(())
-        }
-    }
 }
 
 /// The number of requests by result.

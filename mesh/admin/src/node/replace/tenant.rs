@@ -21,7 +21,7 @@ use crate::root::change;
 use crate::rules::layout::with_obstacles;
 use crate::session::audit_log::saved;
 use crate::session::change_set::{ChangeSet, name_of, status_of};
-use crate::session::committee::text_of;
+use crate::session::committee::{matched, text_of};
 use crate::session::connect::{self, FetchedTenant, NodeSelection};
 use crate::session::env::{ChangedDocument, Door, Env};
 use crate::session::equal_proposal;
@@ -183,7 +183,7 @@ impl Run {
             ));
         };
         let sharing = EpochRef { root: root.id, committee: place, epoch: committee.epoch + 1 };
-        Some(Ok(Reshare { sharing, spec: state.with_matched_successors(root, place, spec), recovery: None }))
+        Some(Ok(Reshare { sharing, spec: matched(&tenant.read.held.document, root, place, spec), recovery: None }))
     }
 
     /// Waits until the nodes that stay have the ciphertexts of all keys. A new node gets them after the statements.

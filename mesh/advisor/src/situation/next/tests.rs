@@ -175,6 +175,11 @@ fn each_step_has_its_command() {
     let closed = five([Some(Silent), Some(Silent), Some(Lost)], 1);
     let [mut with_other_node, mut without_holders, mut frozen, mut replaced] = [(); 4].map(|()| closed.clone());
     with_other_node.nodes.insert(who("n6"), Member::new(who("n6"), "n6".into(), None));
+    assert!(words(&with_other_node).contains("keymesh restore"), "one node is no committee");
+    with_other_node.nodes.insert(who("n7"), Member::new(who("n7"), "n7".into(), None));
+    let mut stopped = with_other_node.clone();
+    stopped.roots[0].committees[0].members[..2].iter_mut().for_each(|member| member.hindrance = Some(Silent));
+    assert!(words(&stopped).contains("lost, recover the root"), "no custodian has to be stopped");
     without_holders.roots[0].holder_set = None;
     (frozen.roots[0].committees[0].is_frozen, frozen.roots[0].has_others) = (true, true);
     replaced.roots[0] = RootFacts {

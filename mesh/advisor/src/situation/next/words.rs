@@ -70,8 +70,9 @@ impl Step {
                 )
             }
             Action::Recover(set) => {
-                let running = list_words(&self.names(|member| !member.is_lost && may_run(member)));
-                let preparation = match running.is_empty() {
+                let names = self.names(|member| !member.is_lost && may_run(member));
+                let running = list_words(&names);
+                let preparation = match names.is_empty() {
                     true => String::new(),
                     false => format!(
                         "test the holders with `keymesh root drill{tenant}`, and move all other roots and tenants away from \

@@ -3,11 +3,10 @@
 use std::io::{self, BufWriter, Write};
 
 use keymesh_admin::audit::filter::Filter;
-use keymesh_admin::audit::history::History;
+use keymesh_admin::audit::history;
 use keymesh_admin::error::AdminError;
-use keymesh_admin::report::audit::RecordReport;
+use keymesh_admin::report::audit::{AuditReport, RecordReport};
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::partial_tenant::PartialTenant;
 use keymesh_admin::text::format::printable;
 use keymesh_server::ocsf;
 use serde_json::Value;
@@ -16,17 +15,12 @@ use super::Format;
 use crate::output::Output;
 
 /// Writes the matching records to standard output, and the state of the logs to standard error.
-pub fn run(env: &Env, mut part: PartialTenant, filter: &Filter, format: Format) -> Result<Output, AdminError> {
-    let history = History::read(env, &mut part, filter)?;
+pub fn run(env: &Env, filter: &Filter, format: Format) -> Result<Output, AdminError> {
     let mut lines = Lines::new();
-    for record in history.records(part.tenant()) {
-        if !lines.write(&line(&record, format))? {
-            break;
-        }
-    }
+    let AuditReport { logs, notes, .. } =
+        history::export(env, filter, &mut |record| lines.write(&line(&record, format)))?;
     lines.flush()?;
-    let logs = history.logs();
-    for line in logs.lines().into_iter().chain(history.notes) {
+    for line in logs.lines().into_iter().chain(notes) {
         env.progress(line);
     }
     Ok(Output::printed().bad_if(logs.is_broken()))

@@ -13,9 +13,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use filter::FilterArgs;
 use keymesh_admin::audit::{history, save};
 use keymesh_admin::error::AdminError;
-use keymesh_admin::session::connect::NodeSelection;
 use keymesh_admin::session::env::Env;
-use keymesh_admin::session::partial_tenant;
 use keymesh_admin::text::time::parse_span;
 use keymesh_wire::time::Millis;
 
@@ -135,8 +133,6 @@ pub fn run(env: &Env, audit: Audit) -> Result<Output, AdminError> {
     match (audit.follow, audit.format) {
         (true, format) => follow::run(env, &filter, format),
         (false, Format::Table) => Ok(Output::summary(&history::show(env, &filter)?)),
-        (false, format) => {
-            partial_tenant::with(env, NodeSelection::First, |part| export::run(env, part, &filter, format))
-        }
+        (false, format) => export::run(env, &filter, format),
     }
 }

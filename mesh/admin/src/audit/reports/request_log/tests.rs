@@ -59,7 +59,9 @@ fn tenant() -> TenantState {
 fn merged(records: Vec<AuditRecord>, unread: &[u8]) -> Vec<(u64, Delivery)> {
     let mut merged = MergedRequests::new();
     merge(&mut merged, records);
-    let requests = judge(merged, &tenant(), |id, _| unread.iter().any(|number| node(*number) == *id));
+    let requests = judge(merged.into_values().collect(), &mut BTreeSet::new(), &tenant(), |id, _| {
+        unread.iter().any(|number| node(*number) == *id)
+    });
     requests.iter().map(|request| (request.time.0, request.delivery)).collect()
 }
 
@@ -121,5 +123,25 @@ fn a_long_period_is_read_in_parts_and_requests_span_them() {
     };
     let log = RequestLog::collect(&tenant(), WallTime(0), RequestFilter::default(), gather).expect("a log");
     let found = Vec::from_iter(log.requests.iter().map(|request| (request.time, request.delivery)));
-    assert_eq!((found, queries.get()), (vec![(WallTime(20), Delivery::Released)], 4));
+    assert_eq!((found, queries.get()), (vec![(WallTime(20), Delivery::Released)], 3));
+}
+
+#[test]
+fn requests_leave_the_memory_while_later_ones_are_read() {
+    let (hour, slices, taken) = (3_600_000, std::cell::Cell::new(0u8), std::cell::Cell::new(0));
+    let gather = |_: &AuditQuery| {
+        assert_eq!(taken.get(), slices.get());
+        slices.update(|number| number + 1);
+        let time = u64::from(slices.get()) * hour;
+        let entry = |from| AuditEntry { sequence: 1, record: record(from, slices.get(), Outcome::Allowed, time) };
+        let mut gathered = Gathered::of([1, 2].map(|from| Pages::of(node(from), vec![entry(from)])).into());
+        gathered.ends_early = (slices.get() < 5).then_some(WallTime(time + hour));
+        Ok(gathered)
+    };
+    let take = &mut |request: Request| {
+        taken.update(|number| number + u8::from(request.delivery == Delivery::Released));
+        Ok(())
+    };
+    let log = RequestLog::stream(&tenant(), WallTime(0), RequestFilter::default(), gather, take).expect("a log");
+    assert_eq!((taken.get(), log.requests.len()), (5, 0));
 }

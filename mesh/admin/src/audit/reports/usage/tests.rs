@@ -1,6 +1,4 @@
-//! Tests of the months, of logs that are too long to read at once, and golden files.
-
-use std::cell::RefCell;
+//! Tests of the months, and golden files.
 
 use keymesh_mesh::state::Document;
 use keymesh_wire::statement::CheckedStatement;
@@ -21,25 +19,6 @@ fn a_report_begins_with_a_whole_month_and_ends_with_the_present_one() {
     assert_eq!((found[0].begin, found[0].end), (time("2026-11-01T00:00:00Z"), time("2026-12-01T00:00:00Z")));
     assert_eq!(found[1].end, found[2].begin);
     assert!(months(time("2027-02-01T00:00:00Z"), time("2027-01-31T00:00:00Z")).is_empty());
-}
-
-#[test]
-fn a_log_that_is_too_long_is_read_in_parts_without_gaps() {
-    let parts = RefCell::new(Vec::new());
-    let read = |begin: WallTime, end: WallTime| {
-        if begin.distance(end) > Millis::seconds(300) {
-            return Err(AdminError::new(ErrorKind::TooManyRecords, "more than 1"));
-        }
-        parts.borrow_mut().push((begin.0, end.0));
-        Ok(RequestLog::default())
-    };
-    let mut taken = 0;
-    in_parts(WallTime(0), WallTime(1_000_000), &read, &mut |_| taken += 1).expect("read");
-    assert_eq!(*parts.borrow(), [(0, 250_000), (250_000, 500_000), (500_000, 750_000), (750_000, 1_000_000)]);
-    assert_eq!(taken, 4);
-
-    let refuse = |_: WallTime, _: WallTime| Err(AdminError::new(ErrorKind::TooManyRecords, "more than 1"));
-    assert!(in_parts(WallTime(0), WallTime(1_000_000), &refuse, &mut |_| ()).is_err(), "it does not try forever");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! 0    magic 8 | records 4 | terms 4 | first sequence number 8 | earliest 8 | latest 8
 //!      | chain hash before 32 | chain hash after 32 | the audit file's stamp 32 | digest of all else 32
 //! 256  offset of each record, and of the end: 4 each
+//!      for each span of records: earliest 8 | latest 8
 //!      terms in order: term 8 | index of its first entry 4 | number of entries 4
 //!      entries: the records that have a term, 4 each
 //! ```
@@ -13,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
@@ -21,10 +23,12 @@ use sha2::{Digest, Sha256};
 use super::SearchKeys;
 use crate::disk::audit_log::Head;
 
-const MAGIC: &[u8; 8] = b"KMINDEX1";
+const MAGIC: &[u8; 8] = b"KMINDEX2";
 const HEADER: usize = 256;
-const DIGEST: std::ops::Range<usize> = 136..168;
+const DIGEST: Range<usize> = 136..168;
 const TERM: usize = 16;
+/// Number of consecutive records whose times the index summarises, so that a search for a short period reads few others.
+pub(super) const SPAN: u32 = 256;
 
 /// File metadata that changes when the file changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,8 +65,10 @@ pub(super) struct Summary {
 pub(super) trait Lookup {
     /// Returns the records that have a term, counted from zero.
     fn having(&self, term: u64) -> io::Result<Vec<u32>>;
-    /// Returns the offsets at which a record begins and ends.
-    fn place(&self, record: u32) -> io::Result<(u32, u32)>;
+    /// Returns the offsets at which these records begin, and that of their end.
+    fn offsets(&self, records: Range<u32>) -> io::Result<Vec<u32>>;
+    /// Returns the earliest and the latest time of each [`SPAN`].
+    fn spans(&self) -> io::Result<Vec<(u64, u64)>>;
 }
 
 /// The index of the file that still grows, in memory.
@@ -71,6 +77,7 @@ pub(super) struct Growing {
     pub(super) summary: Summary,
     /// The offset of each record, then the end of the last one.
     offsets: Vec<u32>,
+    spans: Vec<(u64, u64)>,
     terms: BTreeMap<u64, Vec<u32>>,
 }
 
@@ -78,7 +85,7 @@ impl Growing {
     /// Creates the index of a file that starts at the log's state `before`.
     pub(super) fn new(before: Head) -> Self {
         let summary = Summary { before, after: before, times: (u64::MAX, 0) };
-        Self { summary, offsets: Vec::new(), terms: BTreeMap::new() }
+        Self { summary, offsets: Vec::new(), spans: Vec::new(), terms: BTreeMap::new() }
     }
 
     /// Adds the next record.
@@ -94,8 +101,10 @@ impl Growing {
                 having.push(record);
             }
         }
-        let (earliest, latest) = self.summary.times;
-        self.summary.times = (earliest.min(described.time), latest.max(described.time));
+        self.spans.extend(record.is_multiple_of(SPAN).then_some((u64::MAX, 0)));
+        for (earliest, latest) in self.spans.last_mut().into_iter().chain([&mut self.summary.times]) {
+            (*earliest, *latest) = (described.time.min(*earliest), described.time.max(*latest));
+        }
         self.summary.after = head;
     }
 
@@ -115,6 +124,9 @@ impl Growing {
         out.extend_from_slice(&stamp.0);
         out.resize(HEADER, 0);
         out.extend(self.offsets.iter().flat_map(|offset| offset.to_be_bytes()));
+        out.extend(
+            self.spans.iter().flat_map(|(earliest, latest)| [earliest, latest]).flat_map(|time| time.to_be_bytes()),
+        );
         let mut place = 0u32;
         for (term, having) in &self.terms {
             out.extend_from_slice(&term.to_be_bytes());
@@ -134,12 +146,13 @@ impl Lookup for Growing {
         Ok(self.terms.get(&term).cloned().unwrap_or_default())
     }
 
-    fn place(&self, record: u32) -> io::Result<(u32, u32)> {
-        let begin = record as usize;
-        match self.offsets.get(begin..begin + 2) {
-            Some([begin, end]) => Ok((*begin, *end)),
-            _ => Err(io::ErrorKind::InvalidData.into()),
-        }
+    fn offsets(&self, records: Range<u32>) -> io::Result<Vec<u32>> {
+        let offsets = self.offsets.get(records.start as usize..=records.end as usize);
+        Ok(offsets.ok_or(io::ErrorKind::InvalidData)?.to_vec())
+    }
+
+    fn spans(&self) -> io::Result<Vec<(u64, u64)>> {
+        Ok(self.spans.clone())
     }
 }
 
@@ -188,8 +201,19 @@ impl Stored {
         Ok(Self { file, records, terms })
     }
 
-    fn terms_at(&self) -> u64 {
+    fn spans_at(&self) -> u64 {
         HEADER as u64 + (u64::from(self.records) + 1) * 4
+    }
+
+    fn terms_at(&self) -> u64 {
+        self.spans_at() + u64::from(self.records.div_ceil(SPAN)) * 16
+    }
+
+    /// Reads `count` consecutive values of `N` bytes each.
+    fn read<const N: usize, T>(&self, at: u64, count: u32, decode: fn([u8; N]) -> T) -> io::Result<Vec<T>> {
+        let mut values = vec![[0; N]; count as usize];
+        self.file.read_exact_at(values.as_flattened_mut(), at)?;
+        Ok(values.into_iter().map(decode).collect())
     }
 }
 
@@ -205,24 +229,20 @@ impl Lookup for Stored {
                 std::cmp::Ordering::Greater => high = middle,
                 std::cmp::Ordering::Equal => {
                     let place = u64::from(u32::from_be_bytes(number(&entry, 8)));
-                    let mut bytes = vec![0; u32::from_be_bytes(number(&entry, 12)) as usize * 4];
                     let entries = self.terms_at() + u64::from(self.terms) * TERM as u64;
-                    self.file.read_exact_at(&mut bytes, entries + place * 4)?;
-                    return Ok(bytes
-                        .as_chunks::<4>()
-                        .0
-                        .iter()
-                        .map(|record| u32::from_be_bytes(number(record, 0)))
-                        .collect());
+                    return self.read(entries + place * 4, u32::from_be_bytes(number(&entry, 12)), u32::from_be_bytes);
                 }
             }
         }
         Ok(Vec::new())
     }
 
-    fn place(&self, record: u32) -> io::Result<(u32, u32)> {
-        let mut bytes = [0; 8];
-        self.file.read_exact_at(&mut bytes, HEADER as u64 + u64::from(record) * 4)?;
-        Ok((u32::from_be_bytes(number(&bytes, 0)), u32::from_be_bytes(number(&bytes, 4))))
+    fn offsets(&self, records: Range<u32>) -> io::Result<Vec<u32>> {
+        self.read(HEADER as u64 + u64::from(records.start) * 4, records.end - records.start + 1, u32::from_be_bytes)
+    }
+
+    fn spans(&self) -> io::Result<Vec<(u64, u64)>> {
+        let decode = |span: [u8; 16]| (u64::from_be_bytes(number(&span, 0)), u64::from_be_bytes(number(&span, 8)));
+        self.read(self.spans_at(), self.records.div_ceil(SPAN), decode)
     }
 }

@@ -20,13 +20,15 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use self::file::{Growing, Lookup, Stamp, Stored, Summary};
+use self::file::{Growing, Lookup, SPAN, Stamp, Stored, Summary};
 use super::archived::Archived;
 use super::frame::{self, Begin, FRAME};
 use super::{Head, Record, Records, file_name};
 use crate::disk::error::DiskError;
 use crate::disk::files;
 
+/// Maximum distance between records that one read from the disk covers.
+const NEAR: u32 = 8;
 /// Time after which the last file is read again in full.
 const TRUSTED: Duration = Duration::from_secs(60);
 
@@ -50,9 +52,9 @@ pub(crate) struct IndexQuery {
     pub any_of: Vec<u64>,
     /// Records with a higher number than this.
     pub after: u64,
-    /// Skips files without a record at or after this time.
+    /// Skips spans without a record at or after this time.
     pub since: u64,
-    /// Skips files without a record before this time.
+    /// Skips spans without a record before this time.
     pub until: Option<u64>,
 }
 
@@ -291,6 +293,10 @@ impl Index {
             found = common(&found, &any);
         }
         found.drain(..found.partition_point(|record| u64::from(*record) < seen));
+        if !found.is_empty() && (wanted.since > 0 || wanted.until.is_some()) {
+            let spans = index.spans().map_err(reading)?;
+            found.retain(|record| spans.get((record / SPAN) as usize).is_none_or(|times| overlaps(*times, wanted)));
+        }
         if let Some(before) = newest_before {
             found.truncate(found.partition_point(|record| summary.before.seq + u64::from(*record) + 1 < before));
             found.reverse();
@@ -299,27 +305,36 @@ impl Index {
             return Ok(ControlFlow::Continue(()));
         }
         let file = File::open(&path).map_err(reading)?;
-        for record in &found {
-            let previous = match record.checked_sub(1) {
-                None => summary.before.chain_hash,
-                Some(before) => {
-                    let mut hash = [0; 32];
-                    let (begin, _) = index.place(before).map_err(reading)?;
-                    file.read_exact_at(&mut hash, u64::from(begin) + 12).map_err(reading)?;
-                    hash
+        for near in found.chunk_by(|one, next| one.abs_diff(*next) <= NEAR && one / SPAN == next / SPAN) {
+            let (one, other) = (near[0], near[near.len() - 1]);
+            // The frame of the previous record has the chain hash.
+            let first = one.min(other).saturating_sub(1);
+            let offsets = index.offsets(first..one.max(other) + 1).map_err(reading)?;
+            let mut bytes = vec![0; offsets[offsets.len() - 1].saturating_sub(offsets[0]) as usize];
+            file.read_exact_at(&mut bytes, offsets[0].into()).map_err(reading)?;
+            let offset = |record: u32| offsets[(record - first) as usize];
+            let place = |record: u32| Some(offset(record).checked_sub(offsets[0])? as usize);
+            let frame = |record: u32| bytes.get(place(record)?..place(record + 1)?);
+            for record in near {
+                let previous = match record.checked_sub(1) {
+                    None => Some(&summary.before.chain_hash),
+                    Some(before) => frame(before).and_then(|frame| frame.get(12..)?.first_chunk()),
+                };
+                let (seq, file) = (summary.before.seq + u64::from(*record) + 1, path.clone());
+                let (offset, parts) = (offset(*record).into(), previous.zip(frame(*record)));
+                let Some((previous, (chain_hash, payload))) =
+                    parts.and_then(|(previous, frame)| Some((*previous, verified(frame, previous, seq)?)))
+                else {
+                    return Err(DiskError::AuditTampered {
+                        file,
+                        seq,
+                        offset,
+                        what: "the record was altered".to_owned(),
+                    });
+                };
+                if take(Record { seq, previous, chain_hash, payload, file, offset }).is_break() {
+                    return Ok(ControlFlow::Break(()));
                 }
-            };
-            let (begin, end) = index.place(*record).map_err(reading)?;
-            let mut bytes = vec![0; end.saturating_sub(begin) as usize];
-            file.read_exact_at(&mut bytes, u64::from(begin)).map_err(reading)?;
-            let seq = summary.before.seq + u64::from(*record) + 1;
-            let Some((chain_hash, payload)) = verified(&bytes, &previous, seq) else {
-                let what = "the record was altered".to_owned();
-                return Err(DiskError::AuditTampered { file: path, seq, offset: u64::from(begin), what });
-            };
-            let (file, offset) = (path.clone(), u64::from(begin));
-            if take(Record { seq, previous, chain_hash, payload, file, offset }).is_break() {
-                return Ok(ControlFlow::Break(()));
             }
         }
         Ok(ControlFlow::Continue(()))
@@ -327,8 +342,11 @@ impl Index {
 }
 
 fn may_have(summary: &Summary, wanted: &IndexQuery) -> bool {
-    let (earliest, latest) = summary.times;
-    summary.after.seq > wanted.after && latest >= wanted.since && wanted.until.is_none_or(|until| earliest < until)
+    summary.after.seq > wanted.after && overlaps(summary.times, wanted)
+}
+
+fn overlaps((earliest, latest): (u64, u64), wanted: &IndexQuery) -> bool {
+    latest >= wanted.since && wanted.until.is_none_or(|until| earliest < until)
 }
 
 /// Returns the chain hash and payload of a record if its bytes match the chain.

@@ -133,3 +133,19 @@ fn a_change_in_the_log_is_detected_in_every_file() {
         index.update(false).expect_err("it is still altered");
     }
 }
+
+#[test]
+fn a_search_for_a_short_period_reads_one_span_of_a_long_file() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let log =
+        AuditLog::open(dir.path(), &Options { file_limit: 256 * 1024, ..Options::new(ID) }).expect("the log opens");
+    (1..=6000).for_each(|n| drop(log.enqueue(payload(n))));
+    append(&log, 6001..=6001);
+    let mut index = Index::new(dir.path(), ID, describe);
+    index.update(false).expect("verifies");
+    assert!(!index.closed.is_empty());
+    for time in [1, 256, 257, 700, 6001] {
+        let read = found(&index, &IndexQuery { since: time, until: Some(time + 1), ..IndexQuery::default() });
+        assert!(read.contains(&time) && read.len() <= SPAN as usize, "{} records for {time}", read.len());
+    }
+}
