@@ -84,8 +84,8 @@ fn quickstart() -> String {
 /// Returns the commands that start r1, r2 and r3 from a backup.
 fn restored_nodes(file: &str) -> String {
     format!(
-        "for n in 1 2 3; do
-            keymesh backup restore {file} --holder safe.holder-key --dir r$n --name r$n --zone cloud$n/a \\
+        "providers=(- aws gcp azure); for n in 1 2 3; do
+            keymesh backup restore {file} --holder safe.holder-key --dir r$n --name r$n --zone ${{providers[n]}}/a \\
                 --mesh-listen 10.0.0.1$n:7400 --door-listen 10.0.0.1$n:7401
             machine=r$n; systemctl start
         done"
@@ -218,6 +218,8 @@ fn a_surviving_node_keeps_a_restore_from_losing_its_keys_and_lost_policies_are_n
             // Snapshots have the replaced key.
             "if keymesh why db-1 db-1.data; then exit 1; fi; keymesh agent replace db-1 --with $next --yes; keymesh why db-1 db-1.data".to_owned(),
             "keymesh restore r?/invite.json --yes | grep 'everything else that'".to_owned(),
+            // Each new node has taken over the secrets of the one at its own provider.
+            "if keymesh tenant trust-report | grep 'have had all secrets'; then exit 1; fi".to_owned(),
         ]
         .join("\n"),
     );

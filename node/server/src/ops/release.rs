@@ -9,6 +9,7 @@ use keymesh_mesh::custody::collect::refusals::{describe_shortfall, wrong_class_e
 use keymesh_mesh::release::{Decision, GrantError, Recorded, ReleaseRequest, RequestHistory, Source, decide};
 use keymesh_mesh::replica::Input;
 use keymesh_mesh::state::tenant::ServedTerm;
+use keymesh_mesh::view::View;
 use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::GenerationRef;
 use keymesh_wire::error::{Code, WireError};

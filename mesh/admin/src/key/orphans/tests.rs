@@ -27,7 +27,7 @@ fn found(fleet: &TestFleet, records: &[AuditRecord], archived: Option<u64>, cuto
     let (document, tenant) = (fleet.document(), fleet.state());
     let gather = |query: &AuditQuery| {
         let pages = tenant.nodes.keys().map(|node| {
-            let wanted = records.iter().filter(|record| Some(record.kind) == query.kind);
+            let wanted = records.iter().filter(|record| query.kind.is_none_or(|kind| kind == record.kind));
             let mut pages =
                 Pages::of(*node, wanted.map(|record| AuditEntry { sequence: 1, record: record.clone() }).collect());
             pages.archived = archived;

@@ -15,7 +15,7 @@ use crate::session::env::{Door, Env};
 use crate::text::time::moment;
 
 /// Maximum number of records of one node in a slice. It is less than a page, so that a slice needs one request.
-const SLICE_RECORDS: usize = 9_000;
+const SLICE_RECORDS: usize = 4_000;
 /// Maximum factor by which a slice is longer than the previous one.
 const MAX_GROWTH: u64 = 4;
 /// Time between two lines about the progress.
@@ -89,6 +89,6 @@ mod tests {
         let pages = || vec![Pages::of(node, vec![AuditEntry { sequence: 1, record: record.clone() }])];
         let next =
             |longest| next_length(WallTime(0), WallTime(10_000), &Gathered { longest, ..Gathered::of(pages()) }).0;
-        assert_eq!([0, 3_600, SLICE_RECORDS].map(next), [40_000, 20_000, 800]);
+        assert_eq!([0, SLICE_RECORDS * 2 / 5, SLICE_RECORDS].map(next), [40_000, 20_000, 800]);
     }
 }
