@@ -145,8 +145,7 @@ fn command(
     releases: &Releases,
 ) -> Option<ShellCommand> {
     let is_part = |name: &str, of: fn(&Decided) -> Option<&str>| {
-        let is_whole =
-            |text| !releases.lines.is_empty() && releases.lines.iter().all(|line| of(&line.decided) == Some(text));
+        let is_whole = |text| releases.lines.iter().all(|line| of(&line.decided) == Some(text));
         fields.text(name).is_some_and(|text| !is_whole(text))
     };
     let has_parts = filter.machine.is_some()
