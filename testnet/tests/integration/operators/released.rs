@@ -4,6 +4,7 @@
 //! rotated keys, a refreshed root, revocations, an enrolled agent, the test keys of its users, and the output of its
 //! command line. `released/91dab61.jsonl` records the output of 0.5.0's commands ([`keymesh_testnet::outputs`]).
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -203,6 +204,12 @@ fn cryptsetup(line: &str, files: &[&Path]) {
 /// Describes the first value in `expected` that `found` lacks or that differs.
 fn difference(expected: &Value, found: &Value, place: &str) -> Option<String> {
     match (expected, found) {
+        // Nodes confirm an overdue erasure a minute after their start.
+        _ if place.ends_with("/erasure") && erasing_nodes(expected) == erasing_nodes(found) => {
+            let kept = found["confirmed"].as_array().into_iter().flatten().collect::<Vec<_>>();
+            let lost = expected["confirmed"].as_array()?.iter().find(|confirmation| !kept.contains(confirmation))?;
+            Some(format!("{place} lacks {lost}"))
+        }
         (Value::Object(expected), Value::Object(found)) => expected.iter().find_map(|(name, value)| {
             let place = format!("{place}/{name}");
             difference(value, found.get(name).unwrap_or(&Value::Null), &place)
@@ -216,6 +223,21 @@ fn difference(expected: &Value, found: &Value, place: &str) -> Option<String> {
         (Value::Null, _) if place.ends_with("/rotate_due") && found.get("weak_protection").is_some() => None,
         _ => Some(format!("{place} was {expected} and is {found}")),
     }
+}
+
+/// Returns the nodes that have erased a key, or still have to.
+fn erasing_nodes(erasure: &Value) -> BTreeSet<&str> {
+    let list = |name: &str| erasure[name].as_array().into_iter().flatten();
+    list("confirmed").map(|one| &one["node"]).chain(list("missing")).filter_map(Value::as_str).collect()
+}
+
+#[test]
+fn an_erasure_may_only_progress() {
+    let waiting = serde_json::json!({ "confirmed": [], "missing": ["n1", "n2"] });
+    let confirmed = serde_json::json!({ "confirmed": [{ "node": "n1", "time": 1 }], "missing": ["n2"] });
+    assert_eq!(difference(&waiting, &confirmed, "/erasure"), None);
+    assert!(difference(&confirmed, &waiting, "/erasure").is_some());
+    assert!(difference(&waiting, &Value::Null, "/erasure").is_some());
 }
 
 /// A script that a user starts at a terminal must not stop at one.
