@@ -114,6 +114,10 @@ fn short_definition() -> clap::Command {
 }
 
 fn parse_arguments() -> Result<Cli, clap::Error> {
+    // Preparing the help takes longer than many commands, so it is done only for a help page or an error.
+    if let Ok(cli) = Cli::try_parse() {
+        return Ok(cli);
+    }
     let mut command = if std::env::args_os().skip(1).eq(["-h"]) { short_definition() } else { definition() };
     let mut matches = command.try_get_matches_from_mut(std::env::args_os())?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
