@@ -13,7 +13,7 @@ python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
 [[ $(ldconfig -p) == *libsodium.so* ]] || missing+=(libsodium23)
 if ((${#missing[@]})); then
     apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"
+    DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=120 install -y -qq --no-install-recommends "${missing[@]}"
 fi
 
 if ! cat requirements.txt pyproject.toml | cmp -s - "$venv/installed"; then

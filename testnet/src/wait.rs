@@ -7,7 +7,7 @@ use crate::error::TestnetError;
 
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);
 /// Benchmarks are optimised, and measure how long some waits take.
-const LONGEST_PAUSE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 500 } else { 20 });
+const LONGEST_PAUSE: Duration = Duration::from_millis(if cfg!(debug_assertions) { 1500 } else { 20 });
 
 /// Calls `look` until it returns `Ok(Ok(_))`, and returns that value. Until then, `look` returns `Ok(Err(_))` with what
 /// it observed.

@@ -165,7 +165,8 @@ impl Responses {
         let (mut body, mut framing) = (Vec::new(), 0);
         while !call.can_proceed() {
             let start = body.len();
-            body.resize(start + self.arrived.len(), 0);
+            // This makes room for the decoded bytes, which overwrite it.
+            body.extend_from_slice(&self.arrived);
             let (used, got) = call.read(&self.arrived, &mut body[start..]).map_err(malformed)?;
             body.truncate(start + got);
             self.arrived.drain(..used);
@@ -234,7 +235,8 @@ fn malformed(problem: impl ToString) -> HttpError {
 /// Appends at most `room` bytes. Returns 0 at the end of the stream.
 fn read_some(stream: &mut impl Read, to: &mut Vec<u8>, room: usize) -> Result<usize, HttpError> {
     let from = to.len();
-    to.resize(from + room, 0);
+    // Unlike `resize`, this is also fast in the unoptimised builds of the demo and the tests.
+    to.extend_from_slice(&[0; STEP][..room.min(STEP)]);
     let got = loop {
         match stream.read(&mut to[from..]) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
