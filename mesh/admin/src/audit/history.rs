@@ -119,7 +119,9 @@ pub fn show(env: &Env, filter: &Filter) -> Result<AuditReport, AdminError> {
         let resolved = filter.resolve(&mut part, clock::best(env))?;
         let gathered = gather(env, &placed_doors(env, part.tenant(), part.doors()), &resolved.query).map_err(
             |error| match error.kind {
-                ErrorKind::TooManyRecords => error.hint("--format jsonl exports any number of records"),
+                ErrorKind::TooManyRecords => {
+                    error.hint("choose a shorter period, or use --format jsonl, which reads the records in slices")
+                }
                 _ => error,
             },
         )?;

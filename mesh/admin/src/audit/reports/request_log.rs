@@ -139,7 +139,7 @@ impl RequestLog {
     /// Like [`RequestLog::read`], from the records that `gather` returns.
     ///
     /// # Errors
-    /// Those of `gather`.
+    /// If `gather` fails.
     pub fn collect(
         tenant: &TenantState,
         since: WallTime,
@@ -159,7 +159,7 @@ impl RequestLog {
     /// belong to [`RequestFilter::history`], and may be incomplete.
     ///
     /// # Errors
-    /// Those of `gather` and `take`.
+    /// If `gather` or `take` fails.
     pub(super) fn stream(
         tenant: &TenantState,
         since: WallTime,

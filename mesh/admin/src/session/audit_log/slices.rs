@@ -1,8 +1,9 @@
 //! Reads a long period in slices of time, so that its records need not fit into memory together.
 //!
-//! Clocks can jump, so a log is not sorted by time. Each slice is therefore a query of its own, and has all records of its time.
+//! Clocks can jump, so a log is not sorted by time. Each slice is therefore a separate query for all records in its period.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use keymesh_wire::api::AuditQuery;
 use keymesh_wire::ids::MeshId;
@@ -16,8 +17,10 @@ use crate::text::time::moment;
 
 /// Maximum number of records of one node in a slice. It is less than a page, so that a slice needs one request.
 const SLICE_RECORDS: usize = 4_000;
-/// Maximum factor by which a slice is longer than the previous one.
+/// A slice is at most this many times as long as the previous one.
 const MAX_GROWTH: u64 = 4;
+/// Number of consecutive slices without an answer after which a node is no longer asked. Each of them can cost a time-out.
+const MAX_FAILURES: usize = 2;
 /// Time between two lines about the progress.
 const PROGRESS_INTERVAL: Millis = Millis::seconds(3);
 
@@ -29,11 +32,32 @@ pub(crate) struct Slices<'s> {
     /// The length with which the next slice will probably fit.
     length: Cell<Option<Millis>>,
     shown: Cell<WallTime>,
+    failures: RefCell<Failures>,
+}
+
+/// The nodes that did not answer for the last slice, by name, with the number of such slices and their last error.
+#[derive(Default)]
+struct Failures(BTreeMap<String, (usize, String)>);
+
+impl Failures {
+    fn has_given_up(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|(slices, _)| *slices >= MAX_FAILURES)
+    }
+
+    /// Counts the nodes that were silent for a slice. Returns them, and those that were not asked.
+    fn count(&mut self, silent: BTreeMap<String, String>) -> BTreeMap<String, String> {
+        self.0.retain(|name, (slices, _)| *slices >= MAX_FAILURES || silent.contains_key(name));
+        for (name, error) in silent {
+            let known = self.0.entry(name).or_default();
+            *known = (known.0 + 1, error);
+        }
+        self.0.iter().map(|(name, (_, error))| (name.clone(), error.clone())).collect()
+    }
 }
 
 impl<'s> Slices<'s> {
     pub fn new(env: &'s Env, reader: (MeshId, &'s dyn Signer), doors: &'s [Door]) -> Self {
-        Self { env, reader, doors, length: Cell::new(None), shown: Cell::new(env.now()) }
+        Self { env, reader, doors, length: Cell::new(None), shown: Cell::new(env.now()), failures: RefCell::default() }
     }
 
     /// Like [`gather`](super::gather), but reads only the start of a period with many records, up to [`Gathered::ends_early`].
@@ -45,8 +69,10 @@ impl<'s> Slices<'s> {
         let guess = self.length.get().map(|length| since.plus(length)).filter(|end| *end < asked.until.unwrap_or(now));
         let mut part = AuditQuery { until: guess.or(asked.until), ..asked.clone() };
         let (mut most, limit) = (SLICE_RECORDS, MAX_RECORDS / self.doors.len().max(1));
+        let mut failures = self.failures.borrow_mut();
+        let doors = Vec::from_iter(self.doors.iter().filter(|door| !failures.has_given_up(&door.name)).cloned());
         let gathered = loop {
-            match gather_up_to(self.env, self.reader, self.doors, &part, most)? {
+            match gather_up_to(self.env, self.reader, &doors, &part, most)? {
                 Ok(gathered) => break gathered,
                 Err(cut) if cut > since => part.until = Some(cut),
                 // A log whose clock went back can have its earliest records here.
@@ -60,7 +86,7 @@ impl<'s> Slices<'s> {
             self.env.waiting(&format!("read the audit logs up to {}", moment(end)));
             self.shown.set(now);
         }
-        Ok(Gathered { ends_early, ..gathered })
+        Ok(Gathered { ends_early, silent: failures.count(gathered.silent), ..gathered })
     }
 }
 
@@ -81,6 +107,18 @@ mod tests {
 
     use super::super::Pages;
     use super::*;
+
+    #[test]
+    fn a_node_that_keeps_failing_is_reported_but_no_longer_asked() {
+        let mut failures = Failures::default();
+        let mut slice = |silent: &[&str]| {
+            let reported = failures.count(silent.iter().map(|name| ((*name).to_owned(), String::new())).collect());
+            (reported.into_keys().collect::<String>(), ["a", "b"].map(|name| failures.has_given_up(name)))
+        };
+        assert_eq!(slice(&["a", "b"]), ("ab".to_owned(), [false, false]));
+        assert_eq!(slice(&["a"]), ("a".to_owned(), [true, false]));
+        assert_eq!(slice(&["b"]), ("ab".to_owned(), [true, false]));
+    }
 
     #[test]
     fn the_next_slice_fits_the_rate_of_the_last_one() {

@@ -55,7 +55,8 @@ enum Target {
 pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
     let (text, consent) = (trim_copied(&revoke.machine), revoke.consent);
     if revoke.dry_run {
-        let hint = "--dry-run is only for people; for a machine, the command shows the consequences and asks";
+        let hint =
+            "--dry-run needs a person's name; for a machine, leave it out, and the command asks before it revokes";
         let preview =
             person::revoke::run(env, &person::revoke::Revoke { who: text.to_owned(), dry_run: true, consent });
         return preview.map_err(|error| if error.kind == ErrorKind::NotFound { error.hint(hint) } else { error });
