@@ -101,6 +101,7 @@ pub fn named(letter: &str, places: &[&str], threshold: usize, faults: usize) -> 
             own: false,
             is_lessee: true,
             is_lost: false,
+            has_returned: false,
             hindrance: None,
         }
     };

@@ -9,7 +9,7 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::count;
 
 use super::tenant::some_of;
-use crate::situation::{Custody, Hindrance, Need, Operation, Part, RootFacts, Situation, Surroundings};
+use crate::situation::{Committee, Custody, Hindrance, Need, Operation, Part, RootFacts, Situation, Surroundings};
 
 /// Returns the first committee that has too few custodians for an operation. A frozen one has its own condition.
 fn short_committee(situation: &Situation, operation: Operation) -> Option<(&RootFacts, usize, Need<'_>)> {
@@ -29,6 +29,14 @@ pub(super) fn too_few(_: &TenantState, situation: &Situation) -> Option<String> 
         Some(root) => format!("for root_{}…, {numbers}", root.short()),
         None => numbers,
     })
+}
+
+/// Keys open only because custodians run that are declared lost.
+pub(super) fn returned(_: &TenantState, situation: &Situation) -> Option<String> {
+    let depends = |committee: &&Committee| committee.spare(Operation::BlindRelease).is_none();
+    let members = situation.committees().filter(depends).flat_map(|committee| &committee.members);
+    let names = BTreeSet::from_iter(members.filter(|member| member.has_returned).map(|member| member.name.clone()));
+    some_of(names.into_iter().collect()).filter(|_| situation.shortfall(Operation::BlindRelease).is_none())
 }
 
 /// Too few custodians answer to open the older versions under a retired root.
@@ -85,7 +93,8 @@ pub(super) fn no_spare(state: &TenantState, around: &Surroundings) -> Option<Str
         // The share of an earlier epoch is no reserve.
         let lacks_share =
             |node| !root.committees[place].holders.contains(&node) || around.without_share.contains(&(node, root.id));
-        let need = Need { able: committee.without(|member| lacks_share(member.node)).able(), ..need };
+        let able = committee.without(|member| lacks_share(member.node)).able_for(Operation::BlindRelease);
+        let need = Need { able, ..need };
         let is_planned =
             committee.members.len() > need.needed && !committee.is_frozen && facts.custody != Custody::Lost;
         (is_planned && need.able <= need.needed).then(|| describe(&situation, &need))

@@ -208,6 +208,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("needed-nodes", Warning, Check::Survey(survey::needed))
         .says("tenants need nodes that the mesh removed, for their votes or shares of a root")
         .remedy("do not erase them before an admin has moved the root; `keymesh root status --tenant TENANT` names the next step"),
+    Condition::new("returned-custodians", Warning, Check::Situation(custody::returned))
+        .says("machines get keys only because custodians run that are declared lost; these have no vote, so nothing can change")
+        .repairs(Operation::RightsChange),
     Condition::new(STUCK_CHANGES, Warning, Check::Situation(custody::stuck_changes))
         .says("too few custodians answer for new machines, admins, roles and policies")
         .repairs(Operation::RightsChange)

@@ -167,6 +167,23 @@ fn a_lost_root_stops_all_releases_only_if_no_other_one_is_left() {
 }
 
 #[test]
+fn lost_custodians_that_return_release_keys_but_no_guard_relies_on_them() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    tenant.lost.extend(NODES[2..].iter().map(|name| who(name)));
+    let found = |up: &[&str]| {
+        let mut found = codes(&of_tenant(&tenant, &reaching(up, NOW)));
+        found.retain(|code| ["too-few-custodians", "returned-custodians"].contains(code));
+        found
+    };
+    assert_eq!(found(&NODES[..2]), ["too-few-custodians"]);
+    assert_eq!(found(&NODES[..3]), ["returned-custodians"]);
+    let seen = Situation::of_tenant(&tenant, &reaching(&NODES, NOW));
+    assert_eq!([Operation::BlindRelease, Operation::Enrolment].map(|one| seen.spare(one)), [Some(2), None]);
+    let assumed = Situation::of_document(&tenant, &Default::default(), |_| false);
+    assert!(assumed.shortfall(Operation::BlindRelease).is_some());
+}
+
+#[test]
 fn the_advice_for_a_lost_root_follows_its_replacement_and_ends_with_the_confirmed_loss() {
     let mut tenant = state(&TestTenant::new().tenant);
     let mut lost = tenant.live_root().expect("a root").clone();

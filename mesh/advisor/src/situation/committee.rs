@@ -42,6 +42,9 @@ pub struct Member {
     pub is_lessee: bool,
     /// True if admins declared it lost, even if it has another hindrance.
     pub is_lost: bool,
+    /// True if it was seen running although it is declared lost. It has no vote, but still gives its parts of keys.
+    #[serde(skip)]
+    pub has_returned: bool,
     /// The reason why it does not contribute.
     pub hindrance: Option<Hindrance>,
 }
@@ -72,6 +75,7 @@ impl Member {
             own: placed.is_some_and(|placed| placed.own),
             is_lessee: placed.is_some_and(|placed| placed.lessee),
             is_lost: false,
+            has_returned: false,
             hindrance: None,
         }
     }
@@ -108,6 +112,7 @@ impl Member {
 
     /// Gives it another hindrance, unless it has a lasting one.
     pub(super) fn hinder(&mut self, hindrance: Hindrance) {
+        self.has_returned = false;
         self.hindrance = match (self.hindrance, hindrance) {
             (Some(Hindrance::Displaced), Hindrance::Silent) | (Some(Hindrance::Silent), Hindrance::Displaced) => {
                 Some(Hindrance::Gone)
@@ -203,6 +208,12 @@ impl Committee {
     /// Counts the members that can contribute now.
     pub fn able(&self) -> usize {
         self.members.iter().filter(|member| !self.is_frozen && member.hindrance.is_none()).count()
+    }
+
+    /// Like [`Committee::able`], with the lost members that have returned, if the operation needs only their parts of keys.
+    pub fn able_for(&self, operation: Operation) -> usize {
+        let is_useful = |member: &&Member| member.has_returned && !self.is_frozen && operation.needs_only_parts();
+        self.able() + self.members.iter().filter(is_useful).count()
     }
 
     /// Returns the number of members that can fail while an operation works, or `None` if it does not work now.

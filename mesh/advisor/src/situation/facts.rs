@@ -119,7 +119,9 @@ impl RootFacts {
                 let had_share = held.past.iter().any(|past| past.spec.members.contains(node));
                 let lacks_share = around.without_share.contains(&(*node, root.id)) && !had_share;
                 let hindrance = around.of_custodian(tenant, node).or(lacks_share.then_some(Hindrance::WithoutShare));
-                Member { hindrance, ..Member::of_tenant(node, tenant, around) }
+                let member = Member::of_tenant(node, tenant, around);
+                let has_returned = member.is_lost && member.hindrance.is_none() && !lacks_share && !around.is_assumed;
+                Member { hindrance, has_returned, ..member }
             };
             Committee { is_frozen: held.frozen, ..Committee::of(&held.spec, member) }
         };

@@ -56,6 +56,11 @@ impl Operation {
         }
     }
 
+    /// Returns true if custodians give only their parts of keys for it, and no votes.
+    pub(super) fn needs_only_parts(self) -> bool {
+        matches!(self, Self::LeasedRelease | Self::BlindRelease | Self::OldRelease | Self::NewDisk)
+    }
+
     /// Says that it stops.
     pub fn stop(self) -> &'static str {
         match self {
@@ -199,7 +204,7 @@ impl Situation {
         for root in self.roots_for(operation) {
             let committees = root.committees.iter().enumerate().map(|(place, committee)| Need {
                 part: Part::Committee(root, place),
-                able: committee.able(),
+                able: committee.able_for(operation),
                 needed: committee.needs(operation),
             });
             match operation {

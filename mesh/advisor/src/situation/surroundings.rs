@@ -60,7 +60,7 @@ impl Hindrance {
         match self {
             Self::Silent => "missing",
             Self::Gone => "no longer in the tenant, so starting them is not enough",
-            Self::Displaced => "displaced, which `keymesh tenant place` undoes",
+            Self::Displaced => "displaced from the tenant",
             Self::Removed => "removed from the mesh, so starting them is not enough",
             Self::TooOld => "in need of an upgrade",
             Self::NotServing => "serving no agents",
@@ -79,6 +79,8 @@ pub struct Surroundings {
     pub now: WallTime,
     /// The nodes that answer, directly or through others.
     pub up: BTreeSet<NodeId>,
+    /// True if no one has asked these nodes. Nothing then relies on those that are declared lost.
+    pub is_assumed: bool,
     /// The names of the mesh's nodes.
     pub names: BTreeMap<NodeId, String>,
     /// The known reasons why nodes do not answer.
@@ -115,7 +117,8 @@ impl Surroundings {
     pub fn all_running<'n>(nodes: impl IntoIterator<Item = &'n NodeId>, names: &Names) -> Self {
         let up: BTreeSet<NodeId> = nodes.into_iter().copied().collect();
         let removed = up.iter().copied().filter(|node| names.is_removed(node)).collect();
-        Self { names: up.iter().map(|node| (*node, names.name(node))).collect(), up, removed, ..Self::default() }
+        let names = up.iter().map(|node| (*node, names.name(node))).collect();
+        Self { names, up, is_assumed: true, removed, ..Self::default() }
     }
 
     /// Assumes that all nodes and custodians of a tenant run.

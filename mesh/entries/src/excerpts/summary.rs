@@ -103,6 +103,7 @@ impl SummaryQuery {
             hindered,
             removed,
             backed_up,
+            is_assumed: _,
             reasons: _,
             without_lease: _,
             locked_out: _,

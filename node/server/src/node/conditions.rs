@@ -47,6 +47,7 @@ pub(crate) fn surroundings(node: &Node, view: &View) -> Surroundings {
     let removed = up.iter().chain(placed).copied().filter(|id| !view.members.contains_key(id)).collect();
     let boot = clock::now().boot;
     Surroundings {
+        is_assumed: false,
         now: clock::wall(),
         hindered: BTreeMap::new(),
         removed,

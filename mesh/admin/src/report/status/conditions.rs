@@ -199,6 +199,7 @@ pub fn surroundings(nodes: &[NodeReport], names: BTreeMap<NodeId, String>, now: 
     Surroundings {
         now,
         up,
+        is_assumed: false,
         names,
         reasons: nodes.iter().filter_map(reason).collect(),
         without_share: statuses().flat_map(lacking).collect(),
