@@ -6,6 +6,7 @@ mod change;
 use std::collections::BTreeMap;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_advisor::proposal::summary::name_in;
 use keymesh_entries::excerpts::inbox::{DeletedInKeyring, MAX_DELETED, deleted, held};
 use keymesh_mesh::state::tenant::Admin;
@@ -19,6 +20,7 @@ use serde::Serialize;
 pub use self::change::Change;
 use crate::disk::DiskRequest;
 use crate::error::{AdminError, ErrorKind};
+use crate::proposal::Gather;
 use crate::report::approvals::WaitingRelease;
 use crate::report::pending::{Gap, PendingProposal};
 use crate::session::connect::NodeSelection;
@@ -70,6 +72,9 @@ pub struct Inbox {
     /// Advice for a user who sees requests but may not approve them.
     #[serde(skip)]
     pub missing_role: Option<String>,
+    /// The documents that were read whole, for [`Inbox::assess`].
+    #[serde(skip)]
+    places: Option<Places>,
 }
 
 /// A request for a key that lacks approvals.
@@ -161,11 +166,23 @@ impl WaitingDeletions {
 }
 
 impl Inbox {
-    /// Reads as much as the user's rights show.
+    /// Reads as much as the user's rights show. The effects of proposals are left to [`Inbox::assess`].
     ///
     /// # Errors
     /// If they show nothing.
     pub fn read(env: &Env) -> Result<Self, AdminError> {
+        Self::read_with(env, GatheredDetails::for_list)
+    }
+
+    /// Like [`Inbox::read`], for printing. Only the JSON has the effects of proposals.
+    ///
+    /// # Errors
+    /// As [`Inbox::read`].
+    pub fn list(env: &Env) -> Result<Self, AdminError> {
+        Self::read_with(env, if env.is_json() { GatheredDetails::among } else { GatheredDetails::for_list })
+    }
+
+    fn read_with(env: &Env, gather: Gather) -> Result<Self, AdminError> {
         let (me, mut inbox) = (env.signer()?.principal(), Self::default());
         let machines = partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me));
         let mut tenants: BTreeMap<DocumentId, Self> = BTreeMap::new();
@@ -191,7 +208,7 @@ impl Inbox {
         };
         match places {
             Ok(places) => {
-                let of_place = |place| Self::of_place(place, places.mesh(), &me, env.now());
+                let of_place = |place| Self::of_place(place, (places.mesh(), env.now()), &me, gather);
                 tenants.extend(places.read[1..].iter().map(|place| (place.document().id(), of_place(place))));
                 for read in [of_place(&places.read[0])].into_iter().chain(tenants.into_values()) {
                     inbox.proposals.extend(read.proposals);
@@ -202,6 +219,7 @@ impl Inbox {
                     inbox.deleted.extend(read.deleted);
                 }
                 inbox.unread.extend(places.gaps());
+                inbox.places = Some(places);
             }
             // Approvers and teams neither see nor endorse proposals.
             Err(error) if error.is_denied() => {}
@@ -223,6 +241,18 @@ impl Inbox {
     /// Returns the changes that the user can agree to.
     pub fn changes(&self) -> Vec<Change<'_>> {
         Change::all(&self.proposals)
+    }
+
+    /// Returns the proposals of a change with their effects, which a user has to see before agreeing.
+    pub fn assess(&self, change: &Change<'_>, now: WallTime) -> Vec<PendingProposal> {
+        let in_document = |listed: &PendingProposal| {
+            let places = self.places.as_ref()?;
+            let place = places.read.iter().find(|place| place.document().id() == listed.document)?;
+            let chosen = place.listed().filter(|one| one.id() == listed.statement);
+            Some(proposal::among(place, chosen, (places.mesh(), now), GatheredDetails::among).pop()?.1)
+        };
+        // A tenant is read in part only if none of its proposals has effects.
+        change.proposals().iter().map(|one| in_document(&one.pending).unwrap_or_else(|| one.pending.clone())).collect()
     }
 
     /// Returns true if nothing waits for the user.
@@ -275,9 +305,9 @@ impl Inbox {
     }
 
     /// Returns what waits for the admins of a whole document.
-    fn of_place(place: &Place, mesh: &MeshState, me: &PrincipalId, now: WallTime) -> Self {
+    fn of_place(place: &Place, at: (&MeshState, WallTime), me: &PrincipalId, gather: Gather) -> Self {
         let (mut inbox, tenant) = (Self::default(), place.document().tenant());
-        for (waiting, described) in proposal::in_place(place, mesh, now) {
+        for (waiting, described) in proposal::among(place, place.listed(), at, gather) {
             let body = waiting.statement.body();
             let steps = if waiting.support.is_change() { waiting.decisions() } else { Vec::new() };
             let name_of = |body: &Body| name_in(body, tenant, &place.names);
@@ -287,7 +317,7 @@ impl Inbox {
             added.machines.extend(steps.iter().filter_map(|step| machine_in(step, tenant?)));
             added.step_names = steps.into_iter().filter_map(name_of).collect();
         }
-        let operators = mesh.restored.iter().flat_map(|restored| restored.unconfirmed()).map(|(_, name)| name.clone());
+        let operators = at.0.restored.iter().flat_map(|restored| restored.unconfirmed()).map(|(_, name)| name.clone());
         let awaited = tenant.map_or_else(|| operators.collect(), TenantState::awaited_denials);
         inbox.restores.extend(WaitingRestore::of(tenant.map(|whole| whole as _), awaited));
         if let Some(tenant) = tenant {

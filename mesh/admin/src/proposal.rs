@@ -59,6 +59,9 @@ use crate::text::names::{Names, key_path, scope_path};
 /// The number of warnings in the sentence about a proposal. Its details have the others.
 const MAX_REMARKS: usize = 3;
 
+/// [`GatheredDetails::among`] or [`GatheredDetails::for_list`].
+pub(crate) type Gather = fn(&Fates<'_>, &StatementId, Option<&MeshState>, &Names) -> GatheredDetails;
+
 /// Refuses harmful removals of nodes among these proposals, and warns of lost redundancy. A plan does so only after an
 /// approver's confirmation.
 #[doc(hidden)]
@@ -73,6 +76,16 @@ pub fn check_before_asking(env: &Env, listed: &[&PendingProposal]) -> Result<(),
 
 /// Describes the proposals in a whole document that admins should see.
 pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(Proposal<'p>, PendingProposal)> {
+    among(place, place.listed(), (mesh, now), GatheredDetails::among)
+}
+
+/// Describes some proposals of a whole document, with the details that `gather` finds.
+pub(crate) fn among<'p>(
+    place: &'p Place,
+    proposals: impl Iterator<Item = Proposal<'p>>,
+    (mesh, now): (&MeshState, WallTime),
+    gather: Gather,
+) -> Vec<(Proposal<'p>, PendingProposal)> {
     let (document, names, fates) = (place.document(), &place.names, Fates::of(place.document()));
     let described = |proposal: Proposal<'p>| {
         let (id, body) = (proposal.id(), proposal.statement.body());
@@ -82,7 +95,7 @@ pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(P
             Some(_) => " (OUTDATED)",
             None => "",
         };
-        let mut details = with_source(GatheredDetails::among(&fates, &id, Some(mesh), names).finish_at(now), body);
+        let mut details = with_source(gather(&fates, &id, Some(mesh), names).finish_at(now), body);
         details.lines.extend(lift::remaining(document, &[id]).iter().map(|remaining| format!("WARNING: {remaining}")));
         let content = Content {
             document: document.id(),
@@ -96,7 +109,7 @@ pub fn in_place<'p>(place: &'p Place, mesh: &MeshState, now: WallTime) -> Vec<(P
         };
         (proposal, content.with_support(proposal.support, place.admins(), names))
     };
-    place.listed().map(described).collect()
+    proposals.map(described).collect()
 }
 
 /// Describes a proposal of a tenant that was read in part.

@@ -63,17 +63,22 @@ impl Case {
 
     /// Prepares a proposal or a decision in effect.
     pub fn of_proposal(fates: &Fates<'_>, id: &StatementId, names: &Names) -> Self {
-        let (document, fate) = (fates.document, fates.fate(id));
-        let decisions = decisions_of(document, id);
-        let mut case = Self::new(fates, &decisions, names);
-        if !matches!(fate, Fate::Outdated(_)) {
-            case.of_history
-                .splice(..0, history::of_later_decision(fates, id).into_iter().chain(history::of_need(fates, id)));
-        }
+        let (document, case) = (fates.document, Self::without_effects(fates, id, names));
+        let decisions = &case.decisions;
         let has_effects = !document.steps_of(id).is_empty()
             || document.tenant().is_some_and(|tenant| decisions.iter().any(|body| can_lock_out(body, tenant)));
         // A preview signs the decisions again, so it would beat what an outdated proposal loses to.
-        case.previewed_in((has_effects && fate.can_act()).then_some(document))
+        case.previewed_in((has_effects && fates.fate(id).can_act()).then_some(document))
+    }
+
+    /// Like [`Case::of_proposal`], but no machine is tried with any key.
+    pub(crate) fn without_effects(fates: &Fates<'_>, id: &StatementId, names: &Names) -> Self {
+        let mut case = Self::new(fates, &decisions_of(fates.document, id), names);
+        if !matches!(fates.fate(id), Fate::Outdated(_)) {
+            case.of_history
+                .splice(..0, history::of_later_decision(fates, id).into_iter().chain(history::of_need(fates, id)));
+        }
+        case
     }
 
     /// Prepares a decision in a tenant that was read in part.

@@ -75,8 +75,16 @@ impl GatheredDetails {
 
     /// Like [`GatheredDetails::of`], for one of many proposals.
     pub fn among(fates: &Fates<'_>, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
-        let (mut details, document) = (Details::default(), fates.document);
-        details.case = Some(Case::of_proposal(fates, id, names));
+        Self::with_case(Case::of_proposal(fates, id, names), fates, id, mesh, names)
+    }
+
+    /// Like [`GatheredDetails::among`], without the effects on machines, which can take a second. This is not enough for a decision.
+    pub fn for_list(fates: &Fates<'_>, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
+        Self::with_case(Case::without_effects(fates, id, names), fates, id, mesh, names)
+    }
+
+    fn with_case(case: Case, fates: &Fates<'_>, id: &StatementId, mesh: Option<&MeshState>, names: &Names) -> Self {
+        let (mut details, document) = (Details { case: Some(case), ..Details::default() }, fates.document);
         if let Some(outdated) = fates.fate(id).outdated() {
             details.warning("outdated", outdated, format!("no command endorses this. It {outdated}"));
         }

@@ -122,9 +122,9 @@ impl<'i> Change<'i> {
         if names.is_empty() { self.0[0].name.clone() } else { names.join(" ") }
     }
 
-    /// Describes it in a sentence, above the complete ids and differences.
-    pub fn describe(&self) -> String {
-        let details = self.0.iter().map(|one| one.pending.describe());
+    /// Describes it in a sentence, above the complete ids and differences of its [assessed](super::Inbox::assess) proposals.
+    pub fn describe(&self, assessed: &[PendingProposal]) -> String {
+        let details = assessed.iter().map(PendingProposal::describe);
         [self.sentence()].into_iter().chain(details).chain(self.disks().cloned()).collect::<Vec<_>>().join("\n\n")
     }
 
@@ -186,19 +186,35 @@ mod tests {
     use super::*;
     use crate::fleet::test_fleet::{issuer, web};
     use crate::session::connect::FetchedDocument;
-    use crate::session::places::Place;
+    use crate::session::places::{Place, Places};
     use crate::session::subject::Spelling;
     use crate::testing::document::{TestDocument, key_of, person};
     use crate::text::names::Names;
     use keymesh_advisor::policy::permits::Permit;
+    use keymesh_advisor::proposal::GatheredDetails;
 
     fn inbox_of_bob(tenant: TestDocument, mesh: &TestDocument) -> Inbox {
         let names = Names::of_admins(&tenant.state().admins);
         let place = Place { held: FetchedDocument::unread(tenant.document), doors: Vec::new(), names };
-        let mut inbox =
-            Inbox::of_place(&place, mesh.document.mesh().expect("a mesh"), &key_of("bob").principal(), WallTime(0));
+        let (at, bob) = ((mesh.document.mesh().expect("a mesh"), WallTime(0)), key_of("bob").principal());
+        let mut inbox = Inbox::of_place(&place, at, &bob, GatheredDetails::for_list);
         connect(&mut inbox.proposals);
+        let held = FetchedDocument::unread(mesh.document.clone());
+        let read = vec![Place { held, doors: Vec::new(), names: Names::default() }, place];
+        inbox.places = Some(Places { read, unread: Default::default(), hidden: Default::default(), no_key: None });
         inbox
+    }
+
+    #[test]
+    fn only_the_chosen_change_gets_its_effects() {
+        let (mesh, mut tenant) = (TestDocument::mesh(), TestDocument::tenant(2));
+        tenant.make_block();
+        let text = "forbid (principal, action, resource);".to_owned();
+        tenant.sign("ann", &Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text }));
+        let inbox = inbox_of_bob(tenant, &mesh);
+        let change = inbox.changes().remove(0);
+        assert!(!change.proposals()[0].pending.details.contains_key("effects"));
+        assert!(change.describe(&inbox.assess(&change, WallTime(0))).contains("effects:"));
     }
 
     #[test]

@@ -289,7 +289,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         | Command::Man { .. }
         | Command::Person(_) => unreachable!("these need no context"),
         Command::Init(init) => everyday::init::run(env, &init),
-        Command::Inbox => Ok(Output::summary(&Inbox::read(env)?)),
+        Command::Inbox => Ok(Output::summary(&Inbox::list(env)?)),
         Command::Approve(approve) => everyday::approve::run(env, &approve),
         Command::Why(why) => everyday::why::run(env, why),
         Command::Who(who) => everyday::who::run(env, &who),

@@ -47,7 +47,7 @@ pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
         let incomplete = || AdminError::usage("--by needs the complete id of a proposal").hint("see `keymesh pending`");
         return endorse_by_id(env, id.ok_or_else(incomplete)?, Some(by));
     }
-    let mut inbox = Inbox::read(env)?;
+    let mut inbox = if approve.disks || approve.machine.is_some() { Inbox::read(env) } else { Inbox::list(env) }?;
     if approve.disks {
         return Consent::default().apply(env, disk::grant(env, &inbox.clear_disks())?);
     }
@@ -87,7 +87,7 @@ fn agree(env: &Env, inbox: &Inbox, choice: Choice<'_>, named: Option<&str>) -> R
     match choice {
         Choice::Machine(requests) => machine(env, &Approvable::of(inbox, requests)?),
         Choice::Disks(requests) => Consent::default().apply(env, disk::grant(env, &requests)?),
-        Choice::Change(change) => endorse(env, &change, named),
+        Choice::Change(change) => endorse(env, inbox, &change, named),
     }
 }
 
@@ -116,7 +116,7 @@ fn confirm_by_name(name: &str) -> Result<(), AdminError> {
     Ok(())
 }
 
-fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output, AdminError> {
+fn endorse(env: &Env, inbox: &Inbox, change: &Change<'_>, named: Option<&str>) -> Result<Output, AdminError> {
     let (name, mut chosen, mut left) = (change.name(), change.proposals().to_vec(), Vec::new());
     let ids = |proposals: &[&Proposal]| -> String {
         proposals.iter().map(|one| format!(" {}", one.pending.statement)).collect()
@@ -125,15 +125,17 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
         // This explains the refusal before the question, and sends nothing.
         drop(proposal::endorse_listed(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))?);
     }
-    if is_asked(env) {
+    let plan = if is_asked(env) {
         // This comes first, because the user could copy the fingerprints from the description.
         for holders in chosen.iter().map(|one| &one.pending).filter(|one| one.kind == "name-holders") {
             env.progress(printable(&format!("In {}, this is a proposal to {}.", holders.place, holders.words)));
             Consent::default().confirm_holders(env, &[holders.statement.to_string()])?;
         }
-        env.progress(harmless(&format!("{}\n", change.describe())));
-        proposal::check_before_asking(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))?;
+        let assessed = inbox.assess(change, env.now());
+        env.progress(harmless(&format!("{}\n", change.describe(&assessed))));
+        proposal::check_before_asking(env, &Vec::from_iter(&assessed))?;
         confirm_by_name(&name)?;
+        proposal::endorse_described(env, &Vec::from_iter(&assessed))
     } else {
         // The author could add proposals to the change after the script has checked it.
         let id = named.and_then(|text| text.parse::<StatementId>().ok());
@@ -143,10 +145,9 @@ fn endorse(env: &Env, change: &Change<'_>, named: Option<&str>) -> Result<Output
             return Err(AdminError::usage("in scripts, a change of rights or rules needs its complete id")
                 .hint(format!("check it with `keymesh pending`, then run: {}", commands.join("; "))));
         }
-    }
-    let listed: Vec<_> = chosen.iter().map(|one| &one.pending).collect();
-    let plan = if is_asked(env) { proposal::endorse_described } else { proposal::endorse_listed };
-    let mut output = Consent::default().apply(env, plan(env, &listed)?)?;
+        proposal::endorse_listed(env, &Vec::from_iter(chosen.iter().map(|one| &one.pending)))
+    };
+    let mut output = Consent::default().apply(env, plan?)?;
     for Proposal { name, .. } in chosen.iter().filter(|one| one.pending.kind == "remove-admin") {
         let advice =
             format!("To end all other rights, and rotate the keys that {name} could have known: keymesh revoke {name}");
