@@ -54,7 +54,7 @@ impl HardwareTerms {
         let report = |root: &Root| RootTerms {
             root: root.id,
             live: root.live,
-            decisions: RootDecisions::of(root),
+            decisions: RootDecisions::of(tenant, root),
             hardware: terms(tenant, root, names),
         };
         Self { tenant: tenant.tenant, name: tenant.name.clone(), roots: roots.map(report).collect() }

@@ -26,11 +26,16 @@ pub struct RootDecisions {
     /// True if its custodians erase their shares as soon as no key needs them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
+    /// True if so many custodians are declared lost that the others cannot open it.
+    #[serde(skip)]
+    pub has_lost_custodians: bool,
 }
 
 impl RootDecisions {
-    pub fn of(root: &Root) -> Self {
-        Self { replaced_by: root.replaced_by, retired: root.retired }
+    pub fn of(tenant: &TenantState, root: &Root) -> Self {
+        let has_lost_custodians =
+            matches!(tenant.root_state(root, |_| false), RootState::Lost | RootState::Recoverable);
+        Self { replaced_by: root.replaced_by, retired: root.retired, has_lost_custodians }
     }
 
     /// Describes the state of a replaced root. `live` is true while it can be opened.
@@ -43,9 +48,11 @@ impl RootDecisions {
         })
     }
 
-    /// Describes the state of any root: `live` or `otherwise`, unless another one replaced it.
+    /// Describes the state of any root: `live` or `otherwise`, unless it is replaced or has lost its custodians.
     pub fn state(&self, live: bool, otherwise: &str) -> String {
-        self.describe(live).unwrap_or_else(|| if live { "live" } else { otherwise }.to_owned())
+        let made =
+            if self.has_lost_custodians { "CLOSED; too many of its custodians are declared lost" } else { "live" };
+        self.describe(live).unwrap_or_else(|| if live { made } else { otherwise }.to_owned())
     }
 }
 
@@ -394,7 +401,11 @@ mod tests {
     fn the_decisions_about_a_root_are_described() {
         let replaced_by = Some(RootId::from_bytes([3; 32]));
         assert_eq!(RootDecisions::default().describe(true), None);
-        let described = |retired, live| RootDecisions { replaced_by, retired }.describe(live).expect("a replaced root");
+        let closed = RootDecisions { has_lost_custodians: true, ..Default::default() };
+        assert!(closed.state(true, "").starts_with("CLOSED"));
+        let described = |retired, live| {
+            RootDecisions { replaced_by, retired, ..Default::default() }.describe(live).expect("a replaced root")
+        };
         assert_snapshot!("replaced-roots", described(false, true), described(true, false), described(true, true));
     }
 }

@@ -149,7 +149,7 @@ impl RootStatus {
                 live: root.live,
                 problem: Some(tenant.root_state(root, |node| absent.contains(node)))
                     .filter(|state| root.live && *state != RootState::Open),
-                decisions: RootDecisions::of(root),
+                decisions: RootDecisions::of(tenant, root),
                 public_hash: hash_of(root),
                 opens_with,
                 committees: committees.collect(),

@@ -158,7 +158,7 @@ impl TenantReport<'_> {
     fn roots(&self, view: &View) -> String {
         let ids = view.ids(self.tenant.roots.keys());
         let lines = self.tenant.roots.values().zip(&self.layouts).map(|(root, layout)| {
-            let state = RootDecisions::of(root).state(root.live, "not live yet");
+            let state = RootDecisions::of(self.tenant, root).state(root.live, "not live yet");
             format!("root {} ({layout}): {state}", ids.show(&root.id))
         });
         let lines: Vec<String> = lines.collect();

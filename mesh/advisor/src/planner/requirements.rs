@@ -10,7 +10,7 @@ const NODE_MB: u64 = 80;
 const KEY_BYTES: u64 = 2_400;
 /// The number of quorum keys that a node with two processors releases per second on new connections, as in
 /// `docs/internals/measurements.md`.
-const SERVED_PER_S: u32 = 700;
+const SERVED_PER_S: u32 = 570;
 
 /// The machine that a node needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -277,5 +277,5 @@ fn releases_wait_for_the_last_needed_custodian() {
     let trips: Vec<Distance> = plan.round_trips().into_iter().map(|trip| trip.custodians).collect();
     // 2 of aws-1, gcp-1 and azure-1. The second zone of aws has a node without a share.
     assert_eq!(trips, [Distance::OtherProvider; 4]);
-    assert_eq!(plan.node_size(), NodeSize { processors: 2, memory_gb: 8, used_mb: 2_480, restart_s: 8 });
+    assert_eq!(plan.node_size(), NodeSize { processors: 2, memory_gb: 8, used_mb: 2_480, restart_s: 9 });
 }

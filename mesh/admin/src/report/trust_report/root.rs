@@ -130,7 +130,7 @@ impl RootTrust {
         let situation = situation.with_former_locations(document);
         let layout = Vec::from_iter(situation.committees().cloned());
         Self {
-            decisions: RootDecisions::of(root),
+            decisions: RootDecisions::of(tenant, root),
             opens_with: hardware_terms::opens_with(&layout, root.hardware.iter().map(|served| &served.term)),
             hardware: hardware_terms::terms(tenant, root, names),
             recovery_sets: recovery_sets(tenant, root, names, now),
