@@ -11,6 +11,10 @@ permissions:
 jobs:
   ci:
     runs-on: ubuntu-24.04
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [checks, first-boot]
     # Without micromamba, the programs for the manual are compiled, too.
     timeout-minutes: 120
     # The tests need root for namespaces and loop devices, and Debian's packages for their guests.
@@ -22,9 +26,9 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.job }}
       - uses: actions/upload-artifact@v4
-        if: ${{ !cancelled() }}
+        if: ${{ !cancelled() && matrix.job == 'checks' }}
         with:
           name: manual
           path: target/manual
