@@ -26,7 +26,7 @@ pub struct RootDecisions {
     /// True if its custodians erase their shares as soon as no key needs them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
-    /// True if so many custodians are declared lost that the others cannot open it.
+    /// True if the custodians that are not declared lost are too few to open it.
     #[serde(skip)]
     pub has_lost_custodians: bool,
 }

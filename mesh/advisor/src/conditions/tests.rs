@@ -179,6 +179,8 @@ fn lost_custodians_that_return_release_keys_but_no_guard_relies_on_them() {
     assert_eq!(found(&NODES[..3]), ["returned-custodians"]);
     let seen = Situation::of_tenant(&tenant, &reaching(&NODES, NOW));
     assert_eq!([Operation::BlindRelease, Operation::Enrolment].map(|one| seen.spare(one)), [Some(2), None]);
+    let sent: Situation = serde_json::from_value(serde_json::json!(seen)).expect("a situation");
+    assert_eq!(sent.spare(Operation::BlindRelease), Some(2), "`status` gets it from the nodes");
     let assumed = Situation::of_document(&tenant, &Default::default(), |_| false);
     assert!(assumed.shortfall(Operation::BlindRelease).is_some());
 }

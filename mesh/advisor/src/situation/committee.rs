@@ -43,7 +43,7 @@ pub struct Member {
     /// True if admins declared it lost, even if it has another hindrance.
     pub is_lost: bool,
     /// True if it was seen running although it is declared lost. It has no vote, but still gives its parts of keys.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_returned: bool,
     /// The reason why it does not contribute.
     pub hindrance: Option<Hindrance>,
