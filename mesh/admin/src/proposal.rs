@@ -28,6 +28,7 @@ use keymesh_advisor::proposal::fate::{Fates, Outdated};
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
 use keymesh_advisor::proposal::{Details, GatheredDetails, details_in_overview};
+use keymesh_advisor::situation::Basis;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -103,7 +104,7 @@ pub(crate) fn among<'p>(
             words: body.map_or_else(|| what.clone(), |body| action(body, document.tenant(), Some(document), names))
                 + mark,
             what,
-            irreversible: body.and_then(permanent_effect),
+            body,
             time: Some(proposal.statement.time()),
             details,
         };
@@ -137,7 +138,7 @@ pub(crate) fn in_part(
         place: name_of_tenant(tenant),
         what: describe_body(body, Some(tenant.assume_loaded()), None, names),
         words: action(body, Some(tenant.assume_loaded()), None, names),
-        irreversible: permanent_effect(body),
+        body: Some(body),
         time: Some(statement.time()),
         details: with_source(details, Some(body)),
     };
@@ -215,19 +216,19 @@ pub fn step_entries(document: &Document, change: &PendingProposal) -> Vec<Value>
 }
 
 /// The changes that a proposal would make.
-struct Content {
+struct Content<'p> {
     document: DocumentId,
     place: String,
     what: String,
     words: String,
-    irreversible: Option<&'static str>,
+    body: Option<&'p Body>,
     time: Option<WallTime>,
     details: Details,
 }
 
-impl Content {
+impl Content<'_> {
     fn with_support(self, pending: &Pending, admins: &BTreeMap<PrincipalId, Admin>, names: &Names) -> PendingProposal {
-        let Self { document, place, what, words, irreversible, time, details } = self;
+        let Self { document, place, what, words, body, time, details } = self;
         let agreed = pending.persons.iter().map(|person| match *person == pending.author {
             true => names.name(person),
             false => names.with_id(person),
@@ -239,7 +240,8 @@ impl Content {
             kind: pending.kind,
             what,
             words: words + &details.warnings.iter().filter_map(remark).take(MAX_REMARKS).collect::<String>(),
-            irreversible,
+            irreversible: body.and_then(permanent_effect),
+            affects_losses: body.and_then(Basis::of).is_some(),
             author: pending.author,
             persons: pending.persons.clone(),
             have: pending.persons.len(),

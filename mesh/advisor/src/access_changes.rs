@@ -14,6 +14,7 @@ use keymesh_wire::time::WallTime;
 
 use crate::access::{Machines, holders};
 use crate::outlook::ApprovalLogs;
+use crate::policy::candidates::{Candidates, PermitIndex};
 
 /// Maximum number of pairs of an instance and a key that are tried, which takes a second or two.
 pub(crate) const MAX_PAIRS: usize = 50_000;
@@ -75,15 +76,28 @@ impl AccessChanges {
         // Former members can outnumber the others by far, so they only use what those leave of the limit.
         let (present, former): (Vec<_>, Vec<_>) =
             known.into_iter().partition(|(agent, _)| before.agents.contains_key(*agent));
-        let sample = BTreeSet::from_iter(&keys);
+        let mut permits = PermitIndex::default();
+        let sample =
+            Vec::from_iter(keys.iter().map(|key| (key, [before, after].map(|view| permits.candidates(view, key)))));
         let mut changes = Self { complete: keys.len() == all && fits, ..Self::default() };
         for (agent, bound) in BTreeMap::from_iter(present.into_iter().chain(former).take(MAX_PAIRS)) {
             let tries_sample = fits || before.agents.contains_key(agent);
             let instance = bound.values().next().map(|bound| bound.claim.facts.instance.clone()).unwrap_or_default();
             let [mut lost, mut gained, mut lost_without] = <[BTreeMap<Option<String>, Vec<KeyId>>; 3]>::default();
-            let own =
-                held.get(instance.as_str()).into_iter().flatten().filter(|key| !tries_sample || !sample.contains(key));
-            for key in keys.iter().take_while(|_| tries_sample).chain(own) {
+            let own = held.get(instance.as_str());
+            let is_own = |key: &KeyId| own.is_some_and(|own| own.contains(key));
+            let may_get = |candidates: &[Candidates; 2]| {
+                let bindings = states.iter().map(|machines| machines.view.agents.get(agent));
+                candidates
+                    .iter()
+                    .zip(bindings)
+                    .any(|(candidates, bound)| bound.is_some_and(|bound| candidates.include(bound)))
+            };
+            let sampled =
+                sample.iter().filter(|(key, candidates)| tries_sample && (is_own(key) || may_get(candidates)));
+            let sampled = Vec::from_iter(sampled.map(|(key, _)| *key));
+            let others = own.into_iter().flatten().filter(|key| !sampled.contains(key));
+            for key in sampled.iter().copied().chain(others) {
                 changes.tried += 1;
                 let [before, after] = states.each_ref().map(|machines| machines.access(*agent, *key, logs));
                 let [had, has] = [&before, &after].map(|access| {

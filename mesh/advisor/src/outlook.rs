@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use keymesh_mesh::custody::openings::OpeningCounts;
+use keymesh_mesh::policy::Policy;
 use keymesh_mesh::release::{
     Assume, Attestation, RefusalReason, ReleaseRequest, RequestHistory, refusal, required_approvals,
 };
@@ -124,8 +125,7 @@ pub fn outlook_for_client(
         unknown: BTreeSet::new(),
     };
     if let Some(because) = &outlook.refused {
-        let needs_approvals = tenant.policies.values().flatten().any(|(_, policy)| policy.reads_approvals);
-        if needs_approvals && matches!(because, RefusalReason::Policy(_)) {
+        if matches!(because, RefusalReason::Policy(_)) && has_policy(tenant, key, |policy| policy.reads_approvals) {
             outlook.missing = request.missing_approvals(&counted);
         }
         return outlook;
@@ -148,7 +148,7 @@ pub fn outlook_for_client(
         outlook.missing = outlook.refused.as_ref().and_then(|_| other.missing_approvals(&[]));
     }
     // Policies that read receipts and machines with alarms are rare, but a tenant can have many keys.
-    let asks_more = || tenant.policies.values().flatten().any(|(_, policy)| policy.reads_age_or_receipt);
+    let asks_more = || has_policy(tenant, key, |policy| policy.reads_age_or_receipt);
     if outlook.refused.is_none() && (tenant.tenant().histories.contains_key(&agent) || asks_more()) {
         outlook.without_receipt = request.refusal(false, &counted);
     }
@@ -156,6 +156,12 @@ pub fn outlook_for_client(
         outlook.is_for_one_request = other.refusal(true, &counted).is_some();
     }
     outlook
+}
+
+/// Returns true if one of the policies that apply to a key passes the test.
+fn has_policy(tenant: &TenantView, key: KeyId, test: fn(&Policy) -> bool) -> bool {
+    let Some(target) = tenant.target(&key) else { return false };
+    tenant.heads_for(&target).iter().flat_map(|scope| scope.heads).any(|(_, policy)| test(policy))
 }
 
 /// A request that no agent has made.

@@ -2,6 +2,7 @@
 //! a request.
 
 mod annotations;
+pub mod candidates;
 pub mod draft;
 pub mod edit;
 pub mod explain;

@@ -74,6 +74,9 @@ pub struct PendingProposal {
     /// The names of those who agreed.
     #[serde(skip)]
     pub agreed: Vec<String>,
+    /// True if its kind can change which losses the mesh or tenant survives.
+    #[serde(skip)]
+    pub(crate) affects_losses: bool,
 }
 
 impl PendingProposal {
@@ -172,6 +175,7 @@ mod tests {
             by: format!("ann ({ann})"),
             author_name: "ann".into(),
             agreed: words(&["ann"]),
+            affects_losses: true,
         };
         let former = PendingProposal { author_lost_right: Some(LostRight::Ended), ..proposal.clone() };
         assert_matches("pending-of-former-admin", &PendingList { pending: vec![former], unread: Vec::new() });

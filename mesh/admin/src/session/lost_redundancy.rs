@@ -24,7 +24,7 @@ use crate::warning::WarningKind;
 
 /// Warns of the rows that these proposals would lose.
 pub(crate) fn warn_of_listed(env: &Env, listed: &[&PendingProposal]) -> Result<(), AdminError> {
-    let documents = BTreeSet::from_iter(listed.iter().map(|one| one.document));
+    let documents = BTreeSet::from_iter(listed.iter().filter(|one| one.affects_losses).map(|one| one.document));
     documents.into_iter().try_for_each(|document| warn_in(env, document, listed))
 }
 

@@ -52,7 +52,10 @@ pub struct NamedValues {
 impl NamedValues {
     /// Reads a policy. An invalid one names nothing.
     pub fn of(text: &str) -> Self {
-        let Ok(policy) = keymesh_mesh::policy::Policy::parse(text) else { return Self::default() };
+        keymesh_mesh::policy::Policy::parse(text).map(|policy| Self::of_policy(&policy)).unwrap_or_default()
+    }
+
+    pub fn of_policy(policy: &keymesh_mesh::policy::Policy) -> Self {
         Self::of_rules(policy.policies())
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use keymesh_advisor::access::{Access, Machines, heirs, purpose};
 use keymesh_advisor::history::{History, have_same_rules};
 use keymesh_advisor::outlook::ApprovalLogs;
+use keymesh_advisor::policy::candidates::PermitIndex;
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::release::RefusalReason;
@@ -138,7 +139,7 @@ pub fn choose(tenant: &TenantState, texts: &[String]) -> Result<Option<Vec<KeyId
     Ok(Some(keys?).filter(|keys| !keys.is_empty()))
 }
 
-/// The machines that would get keys, found by asking for each machine and key, unless [`KeyGroups`] knows the answer.
+/// The machines that would get keys, found by asking for each machine and key, unless [`KeyGroups`] or [`PermitIndex`] knows the answer.
 struct Search<'s> {
     keys: &'s [KeyId],
     found: BTreeMap<(KeyId, PrincipalId), AccessEntry>,
@@ -157,14 +158,15 @@ impl Search<'_> {
         logs: &ApprovalLogs,
     ) -> Result<(), AdminError> {
         let view = &machines.view;
-        let groups = KeyGroups::of(view.tenant(), self.keys);
-        for agent in agents {
-            let instances = view.agents.get(agent).into_iter().flat_map(|bound| bound.values());
-            let own = groups.own(agent, instances.map(|bound| bound.claim.facts.instance.as_str()));
-            for key in own.iter().chain(&groups.named) {
+        let (groups, mut permits) = (KeyGroups::of(view, self.keys), PermitIndex::default());
+        let all = groups.named.iter().map(std::slice::from_ref).chain(groups.by_keyring.values().map(Vec::as_slice));
+        let all = Vec::from_iter(all.map(|alike| (alike, permits.candidates(view, &alike[0]))));
+        for (agent, bound) in agents.filter_map(|agent| Some((agent, view.agents.get(agent)?))) {
+            let own = groups.own(agent, bound.values().map(|bound| bound.claim.facts.instance.as_str()));
+            for key in &own {
                 self.decide(machines, (*key, *agent), logs)?;
             }
-            for alike in groups.by_keyring.values() {
+            for (alike, _) in all.iter().filter(|(_, candidates)| candidates.include(bound)) {
                 for key in alike.iter().filter(|key| !own.contains(key)) {
                     if self
                         .decide(machines, (*key, *agent), logs)?

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use keymesh_advisor::access::holders;
 use keymesh_advisor::policy::NamedValues;
 use keymesh_mesh::release::RefusalReason;
-use keymesh_mesh::state::TenantState;
+use keymesh_mesh::view::TenantView;
+use keymesh_wire::body::Scope;
 use keymesh_wire::ids::{KeyId, KeyringId, PrincipalId};
 use keymesh_wire::reason::Reason;
 
@@ -24,8 +25,13 @@ pub(super) struct KeyGroups<'t> {
 }
 
 impl<'t> KeyGroups<'t> {
-    pub fn of(tenant: &'t TenantState, keys: &[KeyId]) -> Self {
-        let policies = Vec::from_iter(tenant.policies.values().flatten().map(|head| NamedValues::of(&head.text)));
+    pub fn of(view: &'t TenantView, keys: &[KeyId]) -> Self {
+        let tenant = view.tenant();
+        let keyrings =
+            BTreeSet::from_iter(keys.iter().filter_map(|key| Some(Scope::Keyring(tenant.keys.get(key)?.keyring))));
+        let heads = view.policies.iter().filter(|(scope, _)| keyrings.iter().any(|one| tenant.covers(scope, one)));
+        let policies =
+            Vec::from_iter(heads.flat_map(|(_, heads)| heads).map(|(_, policy)| NamedValues::of_policy(policy)));
         let values: BTreeSet<&str> = policies.iter().flat_map(NamedValues::all).collect();
         let (named, by_keyring, held, approved) = Default::default();
         let mut groups =
@@ -68,7 +74,7 @@ impl<'t> KeyGroups<'t> {
 mod tests {
     use keymesh_advisor::access::Machines;
     use keymesh_advisor::outlook::{ApprovalLogs, outlook};
-    use keymesh_wire::body::{Body, NewPolicy, Scope};
+    use keymesh_wire::body::{Body, NewPolicy};
 
     use super::super::Search;
     use super::*;
@@ -87,10 +93,10 @@ mod tests {
         let commented = format!("// see C:\\users, and {}\n{owners}", keys[5]);
         let escaped = one_for_all.replace("key_", "\\u{6b}ey_");
         for (text, pairs, most) in [
-            (commented, 12, 24),
-            (escaped, 23, 36),
-            (owners.to_owned(), 12, 24),
-            (one_for_all, 23, 36),
+            (commented, 12, 12),
+            (escaped, 23, 24),
+            (owners.to_owned(), 12, 12),
+            (one_for_all, 23, 24),
             (all_but_one, 132, 144),
             ("permit (principal, action, resource);".to_owned(), 12, 24),
         ] {
