@@ -138,6 +138,7 @@ kinds! { Body, STATEMENTS, statement,
     WaiveProof by "waive_proof" is Rare,
     WaiveBackup by "change_settings" is Rare,
     EndVersion by "want_unused_key" is Rare,
+    RetireTenant by "lives and the model's tests, because every run needs its tenants to the end" is Never,
 }
 
 kinds! { EpochMessage, SHARING_ACTS, sharing_act,

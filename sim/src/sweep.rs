@@ -113,12 +113,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_kind_but_that_of_tokens_needs_an_effect() {
+    fn every_kind_that_the_simulator_can_cause_needs_an_effect() {
         let mut summary = Summary::default();
         STATEMENTS.iter().for_each(|kind| summary.coverage.count(format!("statements {}", kind.name)));
         summary.coverage.count(format!("{IN_EFFECT} Lift"));
         let missing = summary.kinds_without_effect();
         let others = STATEMENTS.iter().filter(|kind| !missing.contains(kind)).map(|kind| kind.name);
-        assert_eq!(others.collect::<Vec<_>>(), ["Lift", "ServeHardware"]);
+        assert_eq!(others.collect::<Vec<_>>(), ["Lift", "ServeHardware", "RetireTenant"]);
     }
 }

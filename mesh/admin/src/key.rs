@@ -6,7 +6,7 @@
 pub mod adopt;
 pub mod assign;
 pub mod deleted;
-mod destroy_many;
+pub(crate) mod destroy_many;
 mod end_version;
 pub mod expire;
 pub(crate) mod index_users;

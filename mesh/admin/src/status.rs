@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use keymesh_advisor::conditions::list::{
-    CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, UNFORMATTED_DISKS, UNNAMED_BACKUP, WAITING_DISKS,
+    CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, RETIRED, UNFORMATTED_DISKS, UNNAMED_BACKUP, WAITING_DISKS,
 };
 use keymesh_advisor::conditions::{self, Finding, Releases, Severity, Survey, rules};
 use keymesh_advisor::names::of_all_nodes;
@@ -91,7 +91,8 @@ pub enum Requirement {
 
 impl Requirement {
     fn is_met(self, releases: &[(String, Releases)], conditions: &[ConditionReport]) -> bool {
-        let mut with_root = releases.iter().map(|(_, of)| *of).filter(|of| *of != Releases::NoRoot).peekable();
+        let has_root = |of: &Releases| ![Releases::NoRoot, Releases::Retired].contains(of);
+        let mut with_root = releases.iter().map(|(_, of)| *of).filter(has_root).peekable();
         let get_keys = with_root.peek().is_some() && with_root.all(|of| of == Releases::Work);
         get_keys && (self == Self::Keys || conditions.iter().all(|one| one.severity == Severity::Info.name()))
     }
@@ -208,7 +209,8 @@ fn examine(
     let observed = |read: &CheckedTenant| read.situation.clone().observing(&seen);
     let of_mesh =
         held.map(|held| (held.document.id(), Situation::of_mesh(held.mesh(), &around).observing(&seen).rows()));
-    let of_tenants = tenants.read.iter().map(|read| (read.state.id().into(), observed(read).rows()));
+    let in_use = tenants.read.iter().filter(|read| read.findings.iter().all(|one| one.condition.code != RETIRED));
+    let of_tenants = in_use.map(|read| (read.state.id().into(), observed(read).rows()));
     let rows: Vec<_> = of_mesh.into_iter().chain(of_tenants).collect();
     found.extend(losses::compare_with_earlier(env, &rows));
     let losses = Losses::new(&rows, places.tenants.len().saturating_sub(tenants.read.len()));
@@ -235,6 +237,7 @@ fn examine(
             .read
             .iter()
             .find(is_meant)
+            .filter(|read| !read.state.is_retired())
             .map(|read| TenantProgress::of(read, env.context.tenant == Some(read.state.id()))),
     };
     let next = next_step(&progress, &conditions);

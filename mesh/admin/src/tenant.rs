@@ -4,11 +4,13 @@ pub mod confirm;
 pub mod displace;
 pub mod placement;
 pub mod post_quantum;
+pub mod retire;
 pub mod sealing_check;
 pub(crate) mod trust_basis;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::conditions::list::RETIRED;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, MaskScope, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
@@ -321,11 +323,14 @@ pub fn list(env: &Env) -> Result<TenantList, AdminError> {
     let mesh = env.mesh()?;
     let answers = connect::statuses(env, &env.doors(), mesh);
     let mut held: BTreeMap<DocumentId, (String, BTreeSet<String>)> = BTreeMap::new();
-    let (mut failed, mut reached) = (Vec::new(), 0);
+    let (mut failed, mut reached, mut retired) = (Vec::new(), 0, BTreeSet::new());
     for (door, answer) in answers {
         match answer {
             Ok(status) => {
                 reached += 1;
+                retired.extend(
+                    status.conditions.iter().filter(|one| one.code == RETIRED).flat_map(|one| one.tenants.clone()),
+                );
                 for document in status.documents.into_iter().filter(|document| document.document != mesh.into()) {
                     let entry = held.entry(document.document).or_insert_with(|| (document.name, BTreeSet::new()));
                     entry.1.insert(door.name.clone());
@@ -348,7 +353,8 @@ pub fn list(env: &Env) -> Result<TenantList, AdminError> {
         let mut nodes: Vec<String> = at.iter().cloned().collect();
         nodes.sort_by_cached_key(|node| natural_key(node.as_str()));
         let ambiguous = aliases.get(name.as_str()).is_some_and(|uses| *uses > 1);
-        TenantEntry { tenant: TenantId::from(*id), name: name.clone(), nodes, ambiguous }
+        let tenant = TenantId::from(*id);
+        TenantEntry { tenant, name: name.clone(), nodes, ambiguous, retired: retired.contains(&tenant) }
     };
     let report = TenantList {
         tenants: tenants.into_iter().map(entry).collect(),

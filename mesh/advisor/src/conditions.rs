@@ -287,23 +287,28 @@ pub fn of_mesh(mesh: &MeshState, around: &Surroundings) -> Vec<Finding> {
 
 /// Returns the conditions that follow from a tenant's document, except those that need all keys.
 pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
-    let situation = Situation::of_tenant(tenant, around);
-    let found = find(&Subject::Tenant(tenant.tenant), |check| in_tenant(check, tenant, around, &situation));
-    found.into_iter().map(|finding| finding.advised(&situation)).collect()
+    in_tenant(tenant, around, |_| true)
 }
 
-fn in_tenant(check: &Check, tenant: &TenantState, around: &Surroundings, situation: &Situation) -> Option<String> {
-    match check {
-        Check::Tenant(check) => check(tenant, around),
-        Check::Situation(check) => check(tenant, situation),
-        Check::Node(_) | Check::Mesh(_) | Check::Keys(_) | Check::Limit(_) | Check::Survey(_) => None,
-    }
+fn in_tenant(tenant: &TenantState, around: &Surroundings, is_meant: fn(&Condition) -> bool) -> Vec<Finding> {
+    let (situation, has_ended) = (Situation::of_tenant(tenant, around), tenant.has_ended());
+    // No weakness matters in a tenant that has ended.
+    let matters = |condition: &&Condition| is_meant(condition) && (!has_ended || condition.code == list::RETIRED);
+    let found = CONDITIONS.iter().filter(matters).filter_map(|condition| {
+        let details = match condition.check {
+            Check::Tenant(check) => check(tenant, around),
+            Check::Situation(check) => check(tenant, &situation),
+            Check::Node(_) | Check::Mesh(_) | Check::Keys(_) | Check::Limit(_) | Check::Survey(_) => None,
+        };
+        Some(Finding::new(condition, Subject::Tenant(tenant.tenant), details?).advised(&situation))
+    });
+    found.collect()
 }
 
 /// Returns true if a condition says whether a tenant's machines get keys now, and follows from its document and the nodes that
 /// answer. Missed leases and refusals are left out, because a single one says little about the next.
 pub fn decides_releases(condition: &Condition) -> bool {
-    let decides = condition.stops.is_some() || condition.code == list::NO_ROOT;
+    let decides = condition.stops.is_some() || [list::NO_ROOT, list::RETIRED].contains(&condition.code);
     decides
         && matches!(condition.check, Check::Tenant(_) | Check::Situation(_))
         && ![list::NO_LEASE, list::LOCKED_OUT].contains(&condition.code)
@@ -311,12 +316,7 @@ pub fn decides_releases(condition: &Condition) -> bool {
 
 /// Returns the conditions of a tenant that [decide about its releases](decides_releases).
 pub fn of_releases(tenant: &TenantState, around: &Surroundings) -> Vec<Finding> {
-    let situation = Situation::of_tenant(tenant, around);
-    let found = CONDITIONS.iter().filter(|condition| decides_releases(condition)).filter_map(|condition| {
-        let details = in_tenant(&condition.check, tenant, around, &situation)?;
-        Some(Finding::new(condition, Subject::Tenant(tenant.tenant), details).advised(&situation))
-    });
-    found.collect()
+    in_tenant(tenant, around, decides_releases)
 }
 
 /// Returns the conditions of a tenant's keys. This takes time if there are many.

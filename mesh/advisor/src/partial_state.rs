@@ -168,6 +168,7 @@ impl PartialState {
 
     fields! {
         name: String,
+        is_retired: bool,
         admins: BTreeMap<PrincipalId, Admin>,
         nodes: BTreeMap<NodeId, Placement>,
         roots: OrdMap<RootId, Root>,

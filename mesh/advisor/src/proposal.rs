@@ -143,6 +143,10 @@ pub fn permanent_effect(change: &Body) -> Option<&'static str> {
         Body::RetireRoot(_) => {
             Some("The custodians will erase the root as soon as nothing needs it. Nothing restores it.")
         }
+        Body::RetireTenant => Some(
+            "The tenant will get no more keys, and its custodians will erase its roots. Operators can then remove its nodes, and \
+             with them its audit records. This cannot be undone.",
+        ),
         Body::UseMasks(MaskScope::Leased) => {
             Some("New generations of leased keyrings will also need secrets of the custodians. This cannot be undone.")
         }
@@ -316,6 +320,7 @@ impl Details {
             Body::NameHolders(new) => self.recovery_holders(new, tenant),
             Body::ReplaceRoot(new) => self.root_replacement(new, (document, tenant), names),
             Body::RetireRoot(new) => self.root_retirement(new, tenant),
+            Body::RetireTenant => {}
             Body::DeclareLost(nodes) => {
                 self.node_list(nodes, names);
                 if !tenant.lost.is_empty() {

@@ -122,6 +122,7 @@ pub fn of(state: &TenantState) -> TenantOverview {
         level: state.level,
         masks: Some(state.masks.clone()).filter(|masks| *masks != Masks::default()),
         revoked: state.revoked.clone(),
+        is_retired: state.is_retired,
     }
 }
 
@@ -182,7 +183,7 @@ pub fn state(frame: TenantOverview, keys: impl IntoIterator<Item = (KeyId, Key)>
     let namespace = |NamespaceEntry { namespace, parent, names }| (namespace, Namespace { parent, names });
     let mut state = TenantState::empty(frame.tenant, frame.mesh, frame.name, frame.endorsements);
     state.block = u32::from(frame.is_final);
-    state.level = frame.level;
+    (state.level, state.is_retired) = (frame.level, frame.is_retired);
     state.revoked = frame.revoked;
     state.masks = frame.masks.unwrap_or_default();
     state.admins = frame.admins.into_iter().map(admin).collect();

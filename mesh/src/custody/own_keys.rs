@@ -169,6 +169,9 @@ pub(crate) fn check_room(
 ) -> Result<(), Refused> {
     let no = |cause| Err(because(RefusalCode::Refused, cause));
     let Some(key) = state.key(&vote.key) else {
+        if state.is_retired {
+            return no(Reason::RetiredTenant);
+        }
         return if state.has_room_for_key(vote.keyring, whole) { Ok(()) } else { no(Reason::KeyQuota) };
     };
     if !releasable(key.state) {

@@ -229,7 +229,7 @@ impl LocalNode {
         }
     }
 
-    /// Refuses new keys that would exceed a quota.
+    /// Refuses new keys that would exceed a quota, and all in a retired tenant.
     fn check_quotas(&self, statements: &[CheckedStatement]) -> Result<(), WireError> {
         for document in self.document_store.all() {
             let Some(tenant) = document.tenant() else { continue };
@@ -237,6 +237,10 @@ impl LocalNode {
                 statement.document() == document.id() && !document.graph().contains(&statement.id())
             };
             let new: Vec<&CheckedStatement> = statements.iter().filter(is_new).collect();
+            if tenant.is_retired && new.iter().any(|one| matches!(one.body(), Some(Body::CreateKey(_)))) {
+                let refusal = WireError::new(Code::NotAuthorised, "the tenant is retired, and gets no new keys");
+                return Err(refusal.with_reason(Reason::RetiredTenant));
+            }
             if let Some(QuotaExceeded { scope, quota, keys }) = tenant.exceeded(&new, self.config.tenant_keys) {
                 let place = match scope {
                     Scope::Tenant => "the tenant".to_owned(),

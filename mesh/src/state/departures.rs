@@ -6,6 +6,7 @@ use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{NodeId, PrincipalId, StatementId};
 use keymesh_wire::time::WallTime;
 
+use super::TenantState;
 use super::document::Document;
 
 /// What the mesh's document says about a node.
@@ -89,6 +90,9 @@ impl Document {
     /// Returns the nodes that this document needs: those that vote on its changes, those with shares of a root that has to be
     /// kept, and former custodians with secrets that no present one has taken over.
     pub fn needed_nodes(&self) -> BTreeSet<NodeId> {
+        if self.tenant().is_some_and(TenantState::has_ended) {
+            return BTreeSet::new();
+        }
         let mut needed: BTreeSet<NodeId> = self.voters().into_iter().flat_map(|committee| committee.members).collect();
         let Some(tenant) = self.tenant() else { return needed };
         for root in tenant.kept_roots() {

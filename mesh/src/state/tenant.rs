@@ -233,6 +233,9 @@ pub struct TenantState {
     #[serde(skip_serializing_if = "is_default")]
     pub accepted_providers: BTreeSet<String>,
     pub roots: OrdMap<RootId, Root>,
+    /// True if its admins have retired it. It then gets no new keys; see [`TenantState::has_ended`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_retired: bool,
     pub namespaces: OrdMap<NamespaceId, Namespace>,
     pub keyrings: OrdMap<KeyringId, Keyring>,
     pub keys: OrdMap<KeyId, Arc<Key>>,

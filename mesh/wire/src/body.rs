@@ -377,6 +377,10 @@ pub enum Body {
     /// Proposes to end a version of a key. Takes effect by endorsements, and becomes final like an erasure.
     #[n(113)]
     EndVersion(#[n(0)] VersionEnd),
+    /// Proposes to end the tenant: it gets no more keys, and all its roots are retired. Takes effect when more than half of the
+    /// admins have endorsed it, and never ends.
+    #[n(114)]
+    RetireTenant,
 }
 
 /// A person who signs statements.

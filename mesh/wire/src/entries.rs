@@ -82,6 +82,9 @@ pub struct TenantOverview {
     /// The rights that were revoked and not given again.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub revoked: BTreeSet<RevokedRight>,
+    /// True if its admins have retired it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retired: bool,
 }
 
 /// A role or a client's certificate that was revoked, and that no later statement gave again.

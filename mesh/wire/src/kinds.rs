@@ -160,6 +160,7 @@ impl Body {
             Self::WaiveBackup(None)   => ("waive-backup",         7, Single,   Restricts, Pivotal, Rules),
             Self::WaiveBackup(_)      => ("waive-backup",         7, Endorsed, AtOnce,    Pivotal, Rules),
             Self::EndVersion(end)     => ("end-version",          7, Endorsed, WhenFinal, Pivotal, Key(end.key)),
+            Self::RetireTenant        => ("retire-tenant",        7, Majority, WhenFinal, Pivotal, Root),
         };
         Properties { name, level: Level(level), endorsements, takes_effect, order, object }
     }
@@ -293,6 +294,7 @@ impl Body {
             Self::WaiveProof(_)        => (suspended, ends,  no,  TenantAdmin, Always),
             Self::WaiveBackup(_)       => (suspended, ends,  no,  TenantAdmin, Always),
             Self::EndVersion(_)        => (suspended, ends,  no,  TenantAdmin, Always),
+            Self::RetireTenant         => (suspended, ends,  yes, TenantAdmin, Always),
         };
         Rights { signer, voided_by, is_kept_late, is_examined, condition }
     }
@@ -628,6 +630,7 @@ impl Body {
             | Self::WaiveProof(_)
             | Self::WaiveBackup(_)
             | Self::EndVersion(_)
+            | Self::RetireTenant
             | Self::SetExpiry(_)
             | Self::ConfirmErasure(_)
             | Self::VerifyBackup(_)

@@ -239,6 +239,9 @@ reasons! {
     KeyQuota = "key-quota":
         "the keyring, a namespace around it or the tenant has reached its quota of keys",
         "have admins raise the quota, or destroy old keys with `keymesh key destroy --orphaned`";
+    RetiredTenant = "retired-tenant":
+        "the tenant is retired, and gets no new keys",
+        "use another tenant";
 
     // Requests for keys.
     NotEnrolled = "not-enrolled":

@@ -192,8 +192,9 @@ fn no_reason(log: &StatementLog, (before, after): (&Settled, &Settled), block: u
         _ => ends_signature(Some(place), place),
     };
     let advances = |order: &usize| {
-        let erases =
-            log.body(*order).is_some_and(|body| body.erased_key().is_some() || matches!(body, Body::RetireRoot(_)));
+        let erases = log.body(*order).is_some_and(|body| {
+            body.erased_key().is_some() || matches!(body, Body::RetireRoot(_) | Body::RetireTenant)
+        });
         erases && before.next_step_of_erasure(*order).is_some_and(ends)
     };
     let raises = matches!(log.body(block), Some(Body::Block(word)) if matches!(word.act, BlockMessage::Raise { .. }));

@@ -58,6 +58,7 @@ fn needs(body: &Body) -> Needs {
         | Body::NameHolders(_)
         | Body::ReplaceRoot(_)
         | Body::RetireRoot(_)
+        | Body::RetireTenant
         | Body::WaiveDenials(_)
         | Body::AcceptProvider(_)
         | Body::UseMasks(_)

@@ -1,7 +1,7 @@
 //! Which roots replaced others, derived from the admins' decisions in the order in which blocks put them into effect.
 //!
 //! The last decision about a root counts: another one replaced it, or it replaced another one and is in use itself. A root can
-//! be retired only after its replacement, and a retired root replaces no other one.
+//! be retired only after its replacement, and a retired root replaces no other one. A tenant's retirement retires all roots.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(super) fn of(log: &StatementLog, rights: &Rights<'_>) -> BTreeMap<RootId, De
 
 /// Returns the decisions that took effect before the block with this number.
 pub(super) fn before(log: &StatementLog, rights: &Rights<'_>, block: usize) -> BTreeMap<RootId, Decided> {
-    let kinds = ["replace-root", "retire-root"].into_iter();
+    let kinds = ["replace-root", "retire-root", "retire-tenant"].into_iter();
     let places = kinds.flat_map(|kind| rights.known_of(kind)).filter(|place| rights.counts(*place));
     // A replacement also waits for the decision about its new root.
     let since = |place: usize| match log.body(place)? {
@@ -51,6 +51,11 @@ pub(super) fn before(log: &StatementLog, rights: &Rights<'_>, block: usize) -> B
             Body::RetireRoot(new) => {
                 let known = decided.entry(new.root).or_default();
                 known.retired |= known.replaced_by.is_some();
+            }
+            Body::RetireTenant => {
+                rights
+                    .known_of("propose-root")
+                    .for_each(|root| decided.entry(log.id(root).into()).or_default().retired = true);
             }
             _ => {}
         }

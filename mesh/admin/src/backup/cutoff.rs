@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_advisor::situation::is_lost;
-use keymesh_mesh::state::Document;
+use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, CommitteeSpec};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::statement::CheckedStatement;
@@ -25,7 +25,11 @@ pub(super) fn of(Folded { document, signed_reaches, .. }: &Folded) -> Cutoff {
         let needed = committee.quorum().to_open().max(committee.quorum().to_survey());
         (reaches.iter().nth_back(needed.saturating_sub(1)).copied(), needed.saturating_sub(reaches.len()))
     };
-    let all: Vec<_> = committees(document).into_iter().map(of_committee).collect();
+    let all: Vec<_> = match document.tenant().is_some_and(TenantState::has_ended) {
+        // Nothing can follow that a restore would need, so one node's backup is enough.
+        true => vec![(signed_reaches.values().max().copied(), usize::from(signed_reaches.is_empty()))],
+        false => committees(document).into_iter().map(of_committee).collect(),
+    };
     Cutoff {
         document: document.id(),
         name: name_of(document),

@@ -35,6 +35,7 @@ use crate::session::partial_tenant::excerpts::{self, VerifiedProposal};
 use crate::session::places::Places;
 use crate::session::{abandoned_restores, generation, level_gate};
 use crate::tenant::displace::ensure_endorsable;
+use crate::tenant::retire;
 use crate::text::Render;
 use crate::text::format::printable;
 use crate::text::ids::short;
@@ -125,6 +126,7 @@ fn endorse_in_documents(
             let (document, body) = (&changes.held.document, changes.held.find(target).and_then(CheckedStatement::body));
             let guards = ensure_endorsable(env, document, target)
                 .and_then(|()| ensure_not_abandoned(document, target))
+                .and_then(|()| body.map_or(Ok(()), |body| retire::ensure_endorsable(document, body)))
                 .and_then(|()| body.map_or(Ok(()), |body| level_gate::ensure_stoppable(document, target, body)));
             refusals.extend(guards.err().map(|error| (*target, not_endorsed(target, error))));
             if refusals.contains_key(target) {

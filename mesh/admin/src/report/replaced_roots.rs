@@ -38,14 +38,12 @@ impl RootDecisions {
         Self { replaced_by: root.replaced_by, retired: root.retired, has_lost_custodians }
     }
 
-    /// Describes the state of a replaced root. `live` is true while it can be opened.
+    /// Describes the state of a replaced or retired root. `live` is true while it can be opened.
     pub fn describe(&self, live: bool) -> Option<String> {
-        let by = short(&self.replaced_by?);
-        Some(match (self.retired, live) {
-            (false, _) => format!("replaced by {by}"),
-            (true, true) => format!("replaced by {by} and retired; its custodians erase it once nothing needs it"),
-            (true, false) => format!("replaced by {by} and erased"),
-        })
+        let end = if live { "retired; its custodians erase it once nothing needs it" } else { "erased" };
+        let parts =
+            [self.replaced_by.map(|by| format!("replaced by {}", short(&by))), self.retired.then(|| end.into())];
+        parts.into_iter().flatten().reduce(|first, second| format!("{first} and {second}"))
     }
 
     /// Describes the state of any root: `live` or `otherwise`, unless it is replaced or has lost its custodians.

@@ -90,9 +90,10 @@ impl Render for TenantReport<'_> {
         let tenant = self.tenant;
         let mut parts = vec![
             format!(
-                "tenant {} ({})\nguarded changes need {} of {}; {}, {}, {}",
+                "tenant {} ({}){}\nguarded changes need {} of {}; {}, {}, {}",
                 tenant.name,
                 tenant.tenant,
+                if tenant.is_retired { ", retired" } else { "" },
                 tenant.endorsements,
                 count(tenant.admins.len(), "admin"),
                 count(tenant.namespaces.len(), "namespace"),
@@ -116,7 +117,7 @@ impl Render for TenantReport<'_> {
         };
         let ages: Vec<String> = tenant.max_ages.iter().map(age).collect();
         parts.extend((!ages.is_empty()).then(|| ages.join("\n")));
-        let has_rule = tenant.needs_backups() || tenant.is_disposable;
+        let has_rule = !tenant.is_retired && (tenant.needs_backups() || tenant.is_disposable);
         parts.extend(has_rule.then(|| format!("new keys wait for {}", awaited_backup(tenant, self.now))));
         let mut fields = Vec::new();
         field_lines("", &self.description, &mut fields);

@@ -62,6 +62,9 @@ pub struct TenantEntry {
     pub nodes: Vec<String>,
     /// True if another tenant has the same name.
     pub ambiguous: bool,
+    /// True if a node reports that it is retired.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub retired: bool,
 }
 
 /// Maximum number of nodes that are listed by name for a tenant.
@@ -90,10 +93,11 @@ impl Render for TenantList {
     fn text(&self, view: &View) -> String {
         let mut table = Table::new(["TENANT", "ID", "AT", ""]);
         for entry in &self.tenants {
-            let note = if entry.ambiguous { "ambiguous name: use the id" } else { "" };
+            let notes = [entry.retired.then_some("retired"), entry.ambiguous.then_some("ambiguous name: use the id")];
+            let note = Vec::from_iter(notes.into_iter().flatten()).join("; ");
             let nodes = &entry.nodes;
             let places = if nodes.len() > MAX_NAMED { count(nodes.len(), "node") } else { nodes.join(",") };
-            table.row([entry.name.clone(), entry.tenant.to_string(), places, note.to_owned()]);
+            table.row([entry.name.clone(), entry.tenant.to_string(), places, note]);
         }
         let mut lines = vec![table.text(view, &format!("no tenants on {}", count(self.reached, "queried node")))];
         lines.extend(self.failed.iter().map(|(door, why)| format!("not answering: {door}: {why}")));
@@ -138,6 +142,7 @@ mod tests {
     #[test]
     fn tenants() {
         let entry = |number: u8, nodes: usize, ambiguous| TenantEntry {
+            retired: false,
             tenant: TenantId::from_bytes([number; 32]),
             name: "acme".into(),
             nodes: (1..=nodes).map(|number| format!("n{number}")).collect(),

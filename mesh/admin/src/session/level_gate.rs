@@ -1,4 +1,5 @@
-//! Keeps commands from administering a document below [`BASE_LEVEL`], whose rules can lose keys.
+//! Keeps commands from administering a document below [`BASE_LEVEL`], whose rules can lose keys, and from building
+//! anything in a retired tenant.
 //!
 //! Nodes have no such gate, because machines, gateways and command lines of 0.5.0 continue to write to such a document.
 
@@ -19,6 +20,9 @@ use crate::text::ids::short;
 pub(super) fn check(held: &impl BaseState, body: &Body) -> Result<(), AdminError> {
     let Some(mesh) = held.whole_document().filter(|document| document.mesh().is_some()) else {
         let tenant = held.tenant();
+        if builds(body) {
+            ensure_active(tenant)?;
+        }
         return match passes(tenant.level().unwrap_or(FIRST_LEVEL), body) {
             true => Ok(()),
             false if matches!(body, Body::Halt(_)) => {
@@ -33,6 +37,24 @@ pub(super) fn check(held: &impl BaseState, body: &Body) -> Result<(), AdminError
         return Ok(());
     }
     Err(refusal("the mesh", level, "keymesh mesh upgrade"))
+}
+
+/// Returns an error if the tenant is retired.
+pub(crate) fn ensure_active(tenant: &PartialState) -> Result<(), AdminError> {
+    let refusal = AdminError::usage(format!("tenant {} is retired", tenant.name()));
+    if *tenant.is_retired() { Err(refusal.hint("`keymesh tenant list` shows the others")) } else { Ok(()) }
+}
+
+/// Returns true if a statement is of use only in a tenant that gets new keys.
+fn builds(body: &Body) -> bool {
+    match body {
+        Body::Step(step) => builds(&step.body),
+        Body::ProposeRoot(_) | Body::ReplaceRoot(_) | Body::NameHolders(_) | Body::SetFleet(_) | Body::AddClient(_) => {
+            true
+        }
+        Body::CreateNamespace(_) | Body::CreateKeyring(_) | Body::CreateKey(_) | Body::AddVersion(_) => true,
+        _ => false,
+    }
 }
 
 /// Returns an error if the tenant has to rise. For commands that would otherwise stop halfway, or that sign no statement.

@@ -38,6 +38,7 @@ fn command_of(proposal: &Body) -> Option<&'static str> {
         Body::ReshareRoot(_) => "root reshare",
         Body::ReplaceRoot(_) | Body::RetireRoot(_) => "root replace",
         Body::EndVersion(end) if end.is_unused => "root replace",
+        Body::RetireTenant => "tenant retire",
         Body::Resume(_) => "halt lift",
         Body::RequireBackup(_) => "backup require",
         Body::WaiveBackup(_) => "backup waive",

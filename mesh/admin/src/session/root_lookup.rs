@@ -7,6 +7,7 @@ use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::tenant::Root;
 use keymesh_wire::ids::RootId;
 
+use super::level_gate::ensure_active;
 use crate::error::AdminError;
 use crate::report::trust_report;
 use crate::rules::layout;
@@ -32,6 +33,9 @@ pub(crate) fn by_id<'t>(tenant: &'t PartialState, text: &str, names: &Names) -> 
 
 /// Returns the only live root that no other one replaced.
 pub fn only<'t>(tenant: &'t TenantState, names: &Names) -> Result<&'t Root, AdminError> {
+    if tenant.has_ended() {
+        ensure_active(tenant)?;
+    }
     let live: Vec<&Root> = tenant.live_roots().filter(|root| root.replaced_by.is_none()).collect();
     match live.as_slice() {
         [only] => Ok(only),
@@ -47,6 +51,7 @@ pub fn only<'t>(tenant: &'t TenantState, names: &Names) -> Result<&'t Root, Admi
 /// Returns the root for a new keyring: the only live one, or the one that all existing keyrings use. Replaced roots get no
 /// new keyrings.
 pub(crate) fn for_new_keyring<'t>(tenant: &'t PartialState, names: &Names) -> Result<&'t Root, AdminError> {
+    ensure_active(tenant)?;
     let live: Vec<&Root> = tenant.live_roots().filter(|root| root.replaced_by.is_none()).collect();
     if live.is_empty() {
         return Err(AdminError::no_root(tenant.name()));

@@ -90,7 +90,8 @@ pub(super) fn unmet_requirements(facts: &NodeFacts) -> Option<String> {
 /// Returns the condition under which a committee's backups would end with the replacement of its other custodians. `around` has to
 /// know the backups of all nodes that answer, so a node cannot check this. `writers` back up the tenant, or once did.
 pub fn of_backups(tenant: &PartialState, around: &Surroundings, writers: &BTreeSet<NodeId>) -> Option<Finding> {
-    let committees = tenant.live_roots().flat_map(|root| &root.committees).map(|committee| &committee.spec.members);
+    let committees = tenant.live_roots().filter(|_| !tenant.is_retired());
+    let committees = committees.flat_map(|root| &root.committees).map(|committee| &committee.spec.members);
     let has_writer = |members: &Vec<NodeId>| members.iter().any(|node| writers.contains(node));
     // An overview does not say in which committee a former node was.
     let have_all_left = !writers.is_empty() && writers.iter().all(|node| !tenant.nodes().contains_key(node));

@@ -32,6 +32,7 @@ pub(super) const OLDER_MESH_RULES: &str = "older-mesh-rules";
 pub const STUCK_CHANGES: &str = "stuck-changes";
 pub const NEWER_TENANTS: &str = "newer-tenants";
 pub const LOCKED_OUT: &str = "locked-out-machines";
+pub const RETIRED: &str = "retired-tenant";
 pub const NO_ROOT: &str = "no-root";
 pub const LOST_REDUNDANCY: &str = "lost-redundancy";
 pub const WAITING_DISKS: &str = "waiting-disks";
@@ -441,10 +442,16 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new("exposed-keys", Warning, Check::Keys(keys::exposed))
         .says("a replaced root protected keys that are in use, and anyone who opened it may know them")
         .remedy("`keymesh key rotate --due --tenant TENANT`, then `keymesh-agent volume rotate` on the machines"),
+    Condition::new("keys-in-retired-tenant", Warning, Check::Tenant(tenant::keys_after_retirement))
+        .says("it got keys while it was being retired, and so still needs its custodians")
+        .remedy("move their data to another tenant, and run `keymesh tenant retire TENANT --destroy-keys`"),
     Condition::new(LOST_REDUNDANCY, Warning, Check::Survey(|_| Vec::new()))
         .says("it can no longer spare what it once could")
         .remedy("start or replace what is missing, as losses.md describes; if that is intended, run `keymesh status --accept-losses`"),
     // Weaknesses to remove in the next months.
+    Condition::new(RETIRED, Info, Check::Tenant(tenant::retired))
+        .says("it is retired, has no keys, and needs no node")
+        .remedy("if you need its audit records, save them before its nodes are removed: `keymesh audit --json --tenant TENANT`"),
     Condition::new(NO_ROOT, Info, Check::Tenant(tenant::no_root))
         .says("it has no root key yet, and so no keys")
         .remedy("`keymesh root create --tenant TENANT`; `keymesh root status --tenant TENANT` shows the progress"),

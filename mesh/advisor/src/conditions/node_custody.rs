@@ -26,7 +26,7 @@ impl NodeCustody {
         let mut custody = Self::default();
         for (id, held) in view.tenants.iter() {
             let tenant = held.tenant();
-            if !view.counts(tenant, &view.me) {
+            if !view.counts(tenant, &view.me) || tenant.has_ended() {
                 continue;
             }
             if held.above.is_some() {

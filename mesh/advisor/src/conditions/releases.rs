@@ -4,7 +4,7 @@ use keymesh_wire::printable::{count, list_words};
 use keymesh_wire::time::Millis;
 
 use super::Condition;
-use super::list::NO_ROOT;
+use super::list::{NO_ROOT, RETIRED};
 
 /// How a condition affects key releases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,6 +22,8 @@ pub enum Releases {
     Work,
     /// The tenant has no keys, because it has no root yet.
     NoRoot,
+    /// The tenant has no keys, because it is retired.
+    Retired,
     /// It could not be checked.
     Unknown,
     Part,
@@ -36,6 +38,7 @@ impl Releases {
     pub fn under<'c>(conditions: impl IntoIterator<Item = &'c Condition>, leases: Option<Millis>) -> Self {
         let conditions: Vec<&Condition> = conditions.into_iter().collect();
         match (conditions.iter().filter_map(|condition| condition.stops).max(), leases) {
+            _ if conditions.iter().any(|condition| condition.code == RETIRED) => Self::Retired,
             (None, _) if conditions.iter().any(|condition| condition.code == NO_ROOT) => Self::NoRoot,
             (None, _) => Self::Work,
             (Some(Stops::Part), _) => Self::Part,
@@ -49,6 +52,7 @@ impl Releases {
         match self {
             Self::Work => "yes",
             Self::NoRoot => "no-root",
+            Self::Retired => "retired",
             Self::Unknown => "unknown",
             Self::Part => "partly",
             Self::UntilLeasesEnd(_) => "until-leases-end",
@@ -60,6 +64,7 @@ impl Releases {
         match self {
             Self::Work => "get their keys".to_owned(),
             Self::NoRoot => "get no keys yet, because there is no root key".to_owned(),
+            Self::Retired => "get no keys, because no tenant is left that is not retired".to_owned(),
             Self::Unknown => "may get no keys; this could not be checked".to_owned(),
             Self::Part => "get only some of their keys".to_owned(),
             Self::UntilLeasesEnd(rest) => {
@@ -70,8 +75,10 @@ impl Releases {
     }
 }
 
-/// Answers the question for several tenants with their names, the worst first.
-pub fn answer(tenants: &[(String, Releases)]) -> String {
+/// Answers the question for several tenants with their names, the worst first. Retired ones count only if there are no others.
+pub fn answer(all: &[(String, Releases)]) -> String {
+    let active: Vec<_> = all.iter().filter(|(_, releases)| *releases != Releases::Retired).cloned().collect();
+    let tenants = if active.is_empty() { all } else { &active };
     let Some(worst) = tenants.iter().map(|(_, releases)| *releases).max() else {
         return "the nodes that answer show no tenant, and so no key".to_owned();
     };

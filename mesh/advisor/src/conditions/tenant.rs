@@ -102,6 +102,14 @@ pub(super) fn no_root(tenant: &TenantState, _: &Surroundings) -> Option<String> 
     tenant.live_root().is_none().then(String::new)
 }
 
+pub(super) fn retired(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    tenant.has_ended().then(String::new)
+}
+
+pub(super) fn keys_after_retirement(tenant: &TenantState, _: &Surroundings) -> Option<String> {
+    (tenant.is_retired && !tenant.has_ended()).then(String::new)
+}
+
 pub(super) fn pending_revocations(tenant: &TenantState, around: &Surroundings) -> Option<String> {
     let pending = tenant.denials.values().filter(|denial| !denial.effective).map(|denial| {
         let subject = denial.subject.to_string();

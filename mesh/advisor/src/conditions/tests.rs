@@ -446,3 +446,18 @@ fn two_missing_custodians_of_five_stop_only_the_keys_that_need_approvals() {
     );
     assert_eq!(releases(&test), Releases::Part);
 }
+
+#[test]
+fn a_tenant_that_has_ended_needs_no_node_and_no_attention() {
+    let mut tenant = state(&TestTenant::new().tenant);
+    let root = Root { retired: true, ..tenant.live_root().expect("a root").clone() };
+    tenant.roots.insert(root.id, root);
+    tenant.is_retired = true;
+    assert!(codes(&of_tenant(&tenant, &reaching(&NODES, NOW))).contains(&"keys-in-retired-tenant"));
+    tenant.keyrings.clear();
+    let found = of_tenant(&tenant, &reaching(&[], NOW));
+    assert_eq!(codes(&found), ["retired-tenant"]);
+    let releases = Releases::under(found.iter().map(|finding| finding.condition), None);
+    assert_eq!(answer(&[("lab".into(), releases), ("acme".into(), Releases::Work)]), "machines get their keys");
+    assert!(Situation::of_tenant(&tenant, &reaching(&NODES, NOW)).roots().is_empty());
+}

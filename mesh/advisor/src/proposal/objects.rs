@@ -225,6 +225,7 @@ pub(crate) fn touched(document: &Document, body: &Body) -> Touched {
                 .relying_on(successor.into_iter().flat_map(|root| custodians(document, root)))
                 .in_settled_state()
         }
+        Body::RetireTenant => Touched::default().relying_on([Object::Roots, Object::Restore]),
         Body::Step(step) => touched(document, &step.body),
         // Each of its steps has a row.
         Body::ProposeChange(_) => Touched::default(),

@@ -87,6 +87,7 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
             let versions = if new.ends_versions { ", with older versions of keys" } else { "" };
             format!("let the custodians erase root {}{versions}", new.root)
         }
+        Body::RetireTenant => "retire the tenant".to_owned(),
         Body::Grant(grant) => {
             format!("make {} ({}) {} in {}", grant.name, grant.principal, grant.role, scope(&grant.scope))
         }

@@ -39,6 +39,9 @@ impl Situation {
     }
 
     pub fn of_tenant(tenant: &TenantState, around: &Surroundings) -> Self {
+        if tenant.has_ended() {
+            return Self::default();
+        }
         let roots = tenant.kept_roots().filter(|root| !is_given_up(tenant, &root.id));
         Self::with_roots(tenant, roots.map(|root| RootFacts::of(tenant, root, around)).collect(), around)
     }

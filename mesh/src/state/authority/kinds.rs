@@ -169,7 +169,7 @@ impl Kinds {
                 self.succession.push(index);
                 self.replacements.entry(new.root).or_default().insert(column);
             }
-            Some(Body::RetireRoot(_)) => self.succession.push(index),
+            Some(Body::RetireRoot(_) | Body::RetireTenant) => self.succession.push(index),
             Some(Body::AcceptProvider(provider)) => self.accept_provider.push((index, provider.clone())),
             Some(Body::DeclareLost(nodes)) => self.lost.push((index, nodes.clone())),
             Some(Body::SetEndorsements(_)) => self.endorsements.insert(column),

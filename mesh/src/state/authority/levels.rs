@@ -147,6 +147,8 @@ impl Rule {
     pub const BLOCKS_DECIDE_ERASURES: Self = Self(Level(7));
     /// A machine can create more than eight keys.
     pub const MACHINES_HAVE_MORE_KEYS: Self = Self(Level(7));
+    /// Admins can retire their tenant.
+    pub const TENANTS_RETIRE: Self = Self(Level(7));
     /// Statements without effect are set aside, and authors have accounts.
     pub(crate) const IDLE_STATEMENTS_ARE_SET_ASIDE: Self = Self(Level(3));
 

@@ -16,6 +16,8 @@ pub(crate) struct Succession {
     /// again, whatever replaced it before.
     replaced_by: BTreeMap<RootId, RootId>,
     retired: BTreeMap<RootId, Retirement>,
+    /// The first retirement of the whole tenant, which retires every root.
+    end: Option<Retirement>,
     /// The value of `replaced_by` after each block that changed it.
     history: BTreeMap<u32, BTreeMap<RootId, RootId>>,
 }
@@ -46,7 +48,11 @@ impl Succession {
 
     /// Returns true if the admins retired a root.
     pub fn is_retired(&self, root: &RootId) -> bool {
-        self.retired.contains_key(root)
+        self.retired.contains_key(root) || self.is_tenant_retired()
+    }
+
+    pub fn is_tenant_retired(&self) -> bool {
+        self.end.is_some()
     }
 
     /// Returns true if older versions of keys in quorum keyrings end with a retired root.
@@ -56,7 +62,7 @@ impl Succession {
 
     /// Returns the earliest time at which custodians erase a retired root.
     pub(crate) fn erase_after(&self, root: &RootId) -> Option<WallTime> {
-        self.retired.get(root)?.erase_after
+        self.retired.get(root).or(self.end.as_ref())?.erase_after
     }
 
     /// Applies a decision. Its custodians may have erased their shares of a retired root, so it replaces no other one.
@@ -86,11 +92,13 @@ impl Authority<'_> {
         decisions.sort_by_key(|(block, index)| (*block, self.graph.entries()[*index].statement.id()));
         let mut succession = Succession::default();
         for (block, index) in decisions {
+            let erasure = |at: WallTime| self.blocks.erasure_time(Some(at), at.plus(DESTROY_DELAY)).after();
+            let erase_after = || self.took_effect(index).map(erasure);
             match self.graph.entries()[index].statement.body() {
                 Some(Body::ReplaceRoot(new)) => succession.replace(new, block),
-                Some(Body::RetireRoot(new)) => {
-                    let erasure = |at: WallTime| self.blocks.erasure_time(Some(at), at.plus(DESTROY_DELAY)).after();
-                    succession.retire(new, self.took_effect(index).map(erasure));
+                Some(Body::RetireRoot(new)) => succession.retire(new, erase_after()),
+                Some(Body::RetireTenant) => {
+                    succession.end.get_or_insert(Retirement { ends_versions: false, erase_after: erase_after() });
                 }
                 _ => {}
             }

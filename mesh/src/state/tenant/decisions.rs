@@ -33,6 +33,7 @@ impl TenantState {
             Body::NameHolders(_) => self.recovery_sets.contains_key(&id),
             Body::ReplaceRoot(new) => self.roots.get(&new.root).is_some_and(|root| root.replaced_by == Some(new.by)),
             Body::RetireRoot(new) => self.roots.get(&new.root).is_some_and(|root| root.retired),
+            Body::RetireTenant => self.is_retired,
             Body::SetFleet(new) => self.fleets.get(&new.name).is_some_and(|fleet| fleet.definition == *new),
             Body::AddClient(new) => self.client(&new.keyring, &new.name).is_some_and(|client| client.statement == id),
             _ => return None,

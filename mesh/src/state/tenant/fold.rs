@@ -45,6 +45,7 @@ impl TenantState {
         wanted: &BTreeSet<EpochRef>,
     ) -> Sharings {
         self.roots.clear();
+        self.is_retired = succession.is_tenant_retired();
         for statement in valid.iter().map(|index| &graph.entries()[*index].statement) {
             if let Some(Body::ProposeRoot(spec)) = statement.body() {
                 let id = RootId::from(statement.id());

@@ -240,7 +240,7 @@ impl TenantState {
     /// its generations were checked, and while it [backs up others](Self::roots_backed_up_by).
     pub fn needs_root(&self, root: &Root) -> bool {
         (root.replaced_by.is_none() && !root.retired)
-            || self.keyrings.values().any(|keyring| keyring.root == root.id)
+            || !self.is_retired && self.keyrings.values().any(|keyring| keyring.root == root.id)
             || !self.usage_of(&root.id).is_over(self.ends_all_versions(root))
             || self.may_need_again(&root.id)
             || !self.missing_checks(&root.id).is_empty()
@@ -296,6 +296,11 @@ impl TenantState {
     /// Returns the roots that exist and that data may depend on, including retired ones.
     pub fn needed_roots(&self) -> impl Iterator<Item = &Root> {
         self.roots.values().filter(|root| root.is_made() && self.needs_root(root))
+    }
+
+    /// Returns true if the tenant is retired, and nothing depends on it. A key that was created during its retirement keeps it.
+    pub fn has_ended(&self) -> bool {
+        self.is_retired && self.needed_roots().next().is_none()
     }
 
     /// Returns the roots whose custodians have to keep their shares. A retired root is one of them while it is needed.

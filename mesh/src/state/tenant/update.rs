@@ -128,6 +128,7 @@ impl TenantState {
             admins: BTreeMap::new(),
             nodes: BTreeMap::new(),
             accepted_providers: BTreeSet::new(),
+            is_retired: false,
             roots: OrdMap::new(),
             namespaces: OrdMap::new(),
             keyrings: OrdMap::new(),

@@ -350,3 +350,34 @@ fn a_rise_keeps_the_end_of_all_versions_only_if_that_was_due() {
         assert_eq!(tenant.ended(), (vec![ends, ends, false], !ends), "after {hours} hours");
     }
 }
+
+#[test]
+fn a_retired_tenant_keeps_its_root_and_its_nodes_until_its_last_key_is_erased() {
+    let mut tenant = Tenant::at(7);
+    let needs = |tenant: &Tenant| {
+        let state = tenant.state();
+        (
+            !state.has_ended(),
+            !state.may_erase_root(&state.roots[&tenant.root]),
+            document(&tenant.builder).needed_nodes().len(),
+        )
+    };
+    tenant.builder.sign("ann", &Body::RetireTenant);
+    tenant.block();
+    assert!(!tenant.state().is_retired, "one admin is too few");
+    tenant.decide(&Body::RetireTenant);
+    tenant.finish_erasures();
+    assert!(tenant.state().is_retired);
+    assert_eq!(needs(&tenant), (true, true, NODES.len()));
+    tenant.destroy(false);
+    assert_eq!(needs(&tenant), (true, true, NODES.len()), "admins can still cancel the destruction");
+    tenant.finish_erasures();
+    assert_eq!(needs(&tenant), (false, false, 0));
+}
+
+#[test]
+fn no_tenant_retires_below_level_7() {
+    let mut tenant = Tenant::at(6);
+    tenant.decide(&Body::RetireTenant);
+    assert!(!tenant.state().is_retired);
+}

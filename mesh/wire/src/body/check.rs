@@ -271,6 +271,7 @@ impl Body {
             | Self::ReplaceRoot(_)
             | Self::UseMasks(_)
             | Self::RetireRoot(_)
+            | Self::RetireTenant
             | Self::SetAttributes(_)
             | Self::WaiveDenials(_)
             | Self::AdoptLevel(_)

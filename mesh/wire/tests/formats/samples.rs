@@ -329,6 +329,7 @@ pub fn bodies() -> Vec<Body> {
     bodies.push(Body::WaiveProof(ProofWaiver { subject: Subject::Fleet("web".into()), until: Some(WallTime(12)) }));
     bodies.push(Body::WaiveBackup(Some(WallTime(12))));
     bodies.push(Body::EndVersion(VersionEnd { key: key(), version: VersionId::from_bytes([15; 16]), is_unused: true }));
+    bodies.push(Body::RetireTenant);
     bodies
 }
 
@@ -393,6 +394,7 @@ pub fn is_sampled(body: &Body) -> bool {
         | Body::WaiveProof(_)
         | Body::WaiveBackup(_)
         | Body::EndVersion(_)
+        | Body::RetireTenant
         | Body::ReplaceAgents(_)
         | Body::UndoDeactivations(_)
         | Body::CountAdditions(_)

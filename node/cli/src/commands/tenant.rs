@@ -162,6 +162,23 @@ only if no one else controls it. For a single cloud, see `keymesh root accept-pr
     /// Propose to remove the tenant from a node
     #[command(after_help = "Example:\n  keymesh tenant displace n2 --tenant acme --as ann.key")]
     Displace(displace::Displace),
+    /// Propose to end a tenant whose keys are all erased
+    #[command(after_help = "\
+Examples:
+  keymesh tenant retire lab --destroy-keys    # first, if it has keys
+  keymesh tenant retire lab                   # about 25 hours later
+
+More than half of the admins have to agree. The tenant then needs no nodes and no backups, and its custodians erase its roots.
+This cannot be undone.")]
+    Retire {
+        /// Tenant, by name or id
+        name: String,
+        /// Instead, propose to destroy its keys, up to 200 at a time
+        #[arg(long)]
+        destroy_keys: bool,
+        #[command(flatten)]
+        consent: Consent,
+    },
 }
 
 /// A tenant to create.
@@ -267,6 +284,11 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         }
         Command::Place { who, no_lease, own } => apply(env, tenant::place(env, &who, !no_lease, own)?),
         Command::Displace(command) => displace::run(env, &command),
+        Command::Retire { name, destroy_keys, consent } => {
+            super::advise_for(env, Some(&name));
+            let plan = if destroy_keys { tenant::retire::destroy_keys } else { tenant::retire::propose };
+            consent.apply(env, plan(env, &name)?)
+        }
     }
 }
 

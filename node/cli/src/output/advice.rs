@@ -166,7 +166,7 @@ impl Selection {
         }
         let names_tenant = matches!(
             words,
-            ["tenant", "check" | "confirm" | "show" | "trust-report" | "upgrade", name, ..] if !name.starts_with('-')
+            ["tenant", "check" | "confirm" | "retire" | "show" | "trust-report" | "upgrade", name, ..] if !name.starts_with('-')
         );
         let needs_tenant = !names_tenant && (WITH_TENANT.iter().any(has) || !WITHOUT_TENANT.iter().any(has));
         let option = |flag: &str, value: Option<&String>| match value.filter(|_| !has(&flag)) {

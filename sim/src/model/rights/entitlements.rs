@@ -197,7 +197,7 @@ impl<'s> Rights<'s> {
             | Body::SetInheritance(_)
             | Body::LendKey(_)
             | Body::DeclareUnused(_) => tenant && self.is_at_level_6() && self.is_admin(from, &who),
-            Body::WaiveProof(_) | Body::WaiveBackup(_) | Body::EndVersion(_) => {
+            Body::WaiveProof(_) | Body::WaiveBackup(_) | Body::EndVersion(_) | Body::RetireTenant => {
                 tenant && self.is_at_level_7() && self.is_admin(from, &who)
             }
             Body::UndoDeactivations(undone) => {

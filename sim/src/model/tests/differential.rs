@@ -490,6 +490,7 @@ impl Writer {
         let (root, other) = (self.some(view, proposed)?, self.some(view, proposed)?);
         match self.pick(5) {
             0 | 1 => Some(Body::ReplaceRoot(RootReplacement { root, by: other })),
+            2 if self.pick(4) == 0 => Some(Body::RetireTenant),
             2 => Some(Body::RetireRoot(RootRetirement { root, ends_versions: self.pick(2) == 0 })),
             choice => {
                 let (keyring, number) = (self.some(view, keyring)?, 1 + self.pick(2) as u32);

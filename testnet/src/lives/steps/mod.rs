@@ -30,6 +30,7 @@ mod proposals;
 pub mod refusals;
 mod reinstallation;
 mod reports;
+mod retirement;
 pub mod roots;
 pub(crate) mod second_tenant;
 mod snapshots;
@@ -79,6 +80,7 @@ static TOPICS: &[&[Step]] = &[
     losses::STEPS,
     ciphertexts::STEPS,
     proposals::STEPS,
+    retirement::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {
