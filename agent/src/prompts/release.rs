@@ -1,6 +1,6 @@
 //! Gets the keys for open prompts.
 //!
-//! - Keys of leased keyrings that are needed together are requested in one session.
+//! - Keys of leased keyrings that are needed together are requested in one session, and quorum keys at the same time.
 //! - A request keeps its id while it waits, so that admins find the same id in the audit log and on the console.
 //! - A token that names another mesh or tenant than the configuration is rejected.
 
@@ -14,6 +14,7 @@ use keymesh_client::client::{Client, Trust};
 use keymesh_client::data_key::DataKey;
 use keymesh_client::error::ClientError;
 use keymesh_client::names::Candidate;
+use keymesh_client::platform::System;
 use keymesh_client::system;
 use keymesh_wire::api::Release;
 use keymesh_wire::ids::{NodeId, RequestId};
@@ -34,6 +35,9 @@ const FIRST_ATTEMPT: Duration = Duration::from_secs(4);
 
 /// Maximum time for later attempts. They take longer, because on a slow network short attempts would never succeed.
 const MAX_ATTEMPT: Duration = Duration::from_secs(32);
+
+/// Maximum number of quorum keys that are requested at the same time. Each needs its own connections.
+const MAX_CONCURRENT: usize = 4;
 
 /// Timeout of the metadata service, which runs on the same host.
 const METADATA_WAIT: Duration = Duration::from_millis(250);
@@ -193,13 +197,18 @@ impl Source for Mesh {
         }
         let receipt = |request: &Request| self.receipts.get(&request.id).cloned().unwrap_or_default();
         let receipts: Vec<Receipt> = requests.iter().map(receipt).collect();
+        let is_blind = |place: &usize| answers[*place].is_none() && requests[*place].token.class == Class::Quorum;
+        for batch in Vec::from_iter((0..requests.len()).filter(is_blind)).chunks(MAX_CONCURRENT) {
+            let agent = |place: usize| Agent::new(self.pool(&config, &path, &requests[place].token), identity.clone());
+            let agents = Vec::from_iter(batch.iter().copied().map(agent));
+            let ask = |(place, agent): (&usize, Agent)| (*place, quorum(&agent, &requests[*place], &receipts[*place]));
+            for (place, answer) in System::shared().map_all(batch.iter().zip(agents), ask) {
+                answers[place] = Some(answer);
+            }
+        }
         while let Some(first) = answers.iter().position(Option::is_none) {
             let token = &requests[first].token;
             let agent = Agent::new(self.pool(&config, &path, token), identity.clone());
-            if token.class == Class::Quorum {
-                answers[first] = Some(quorum(&agent, &requests[first], &receipts[first]));
-                continue;
-            }
             let except = self.distrusted.get(&requests[first].id).copied();
             let is_alike = |Request { token: other, id, .. }: &Request| {
                 (other.class, other.mesh, other.tenant) == (Class::Leased, token.mesh, token.tenant)

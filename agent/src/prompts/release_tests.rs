@@ -1,3 +1,5 @@
+use std::sync::{Condvar, Mutex};
+
 use keymesh_client::keyfile::{self, KeyKind};
 use keymesh_wire::api::Release as Asked;
 use keymesh_wire::error::Code;
@@ -45,6 +47,28 @@ fn gets_all_keys_of_a_boot_in_one_session() {
         .map(|body| serde_json::from_slice::<Asked>(body).expect("a release").request)
         .collect();
     assert_eq!(ids, [requests[0].id, requests[1].id]);
+}
+
+#[test]
+fn requests_the_quorum_keys_of_a_boot_at_the_same_time() {
+    let (mesh, statements) = fake::mesh(&[(&identity(1), "aws/a")]);
+    let (arrived, changed) = (Mutex::new(0), Condvar::new());
+    let node = FakeNode::start(&identity(1), move |talk, call, body| {
+        if call.starts_with("GET") {
+            return talk.honest(call, body, &statements);
+        }
+        let mut count = arrived.lock().expect("no panic");
+        *count += 1;
+        changed.notify_all();
+        let (_count, wait) =
+            changed.wait_timeout_while(count, Duration::from_secs(20), |count| *count < 2).expect("no panic");
+        assert!(!wait.timed_out(), "the second request waits for the first");
+        Reply::error(Code::Refused)
+    });
+    let (_folder, mut source, mut requests) = set_up(mesh, &[&node]);
+    requests.iter_mut().for_each(|request| request.token.class = Class::Quorum);
+    let got = Vec::from_iter(source.get(&requests).into_iter().map(Result::err));
+    assert!(matches!(got[..], [Some(Delay::Refused(_)), Some(Delay::Refused(_))]), "{got:?}");
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::session::change_set::BaseState as _;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::known_admins;
+use crate::session::level_gate::ensure_active;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::Render;
 use crate::text::format::path_text;
@@ -67,6 +68,7 @@ fn lessees<'e>(env: &'e Env, tenant: &PartialState) -> Result<Vec<&'e NodeCard>,
 /// Returns what agents need so that no single node can give them a false key, with the classes of these keys.
 pub fn pins(env: &Env, tenant: &PartialState, keys: &[KeyId]) -> Result<Pins, AdminError> {
     known_admins::ensure_undoubted(env, &tenant.id())?;
+    ensure_active(tenant)?;
     // Admins may have retired a root because others know it.
     let roots = tenant.live_roots().filter(|root| !root.retired);
     let roots = roots.filter_map(|root| Some(PinnedRoot { public_hash: hash_of(root)?, committees: root.specs() }));

@@ -47,6 +47,7 @@ use crate::session::forgotten_denials::SignedDenials;
 use crate::session::names::principal_names;
 use crate::session::node_reports::query_nodes;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
+use crate::session::retired_tenants;
 use crate::text::Render;
 use crate::text::format::{list_words, printable};
 use crate::text::names::scope_path;
@@ -174,7 +175,9 @@ fn examine(
     let documents = status::compare(&nodes);
     let around = surroundings(env, held, &nodes);
     let denials = SignedDenials::read(env);
-    let tenants = Tenants::read(env, &documents, |part| CheckedTenant::read(env, part, (&nodes, &around), &denials));
+    let retired = retired_tenants::among(nodes.iter().filter_map(NodeReport::status));
+    let in_use = documents.iter().filter(|held| !retired.contains(&held.document.into()));
+    let tenants = Tenants::read(env, in_use, |part| CheckedTenant::read(env, part, (&nodes, &around), &denials));
     let mut places = places(env, held, &documents)?;
     let read = tenants.read.iter().map(|read| read.state.id()).collect();
     let mut survey = survey(env, held, &nodes, &documents, &tenants, &around);
@@ -213,7 +216,7 @@ fn examine(
     let of_tenants = in_use.map(|read| (read.state.id().into(), observed(read).rows()));
     let rows: Vec<_> = of_mesh.into_iter().chain(of_tenants).collect();
     found.extend(losses::compare_with_earlier(env, &rows));
-    let losses = Losses::new(&rows, places.tenants.len().saturating_sub(tenants.read.len()));
+    let losses = Losses::new(&rows, places.tenants.len().saturating_sub(tenants.read.len() + retired.len()));
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let mut releases = reports::releases(&nodes, &places, &read, &found);
     for (tenant, (_, releases)) in places.tenants.keys().zip(&mut releases) {
@@ -229,7 +232,7 @@ fn examine(
     let is_meant = |read: &&CheckedTenant| selected.map_or(tenants.read.len() == 1, |tenant| read.state.id() == tenant);
     let progress = Progress {
         awaits_admission: held.is_some_and(|held| held.mesh().nodes.is_empty()) && !survey.awaited.is_empty(),
-        first_tenant: held.filter(|_| places.tenants.is_empty()).map(|held| first_tenant(held.mesh())),
+        first_tenant: held.filter(|_| places.tenants.len() == retired.len()).map(|held| first_tenant(held.mesh())),
         is_restoring,
         cancellation: tenants.read.iter().flat_map(|read| &read.erasures).find_map(|erasure| erasure.cancel.clone()),
         approval: waiting.command(),
@@ -345,7 +348,7 @@ pub fn digest(env: &Env) -> Result<DigestReport, AdminError> {
 
 /// Records where documents are missing. The placement is part of the tenant's own document, so this needs a key.
 fn record_missing(env: &Env, documents: &mut [DocumentReport], nodes: &[NodeReport]) {
-    let tenants = Tenants::read(env, documents, |part| Ok(part.tenant().to_shared())).read;
+    let tenants = Tenants::read(env, documents.iter(), |part| Ok(part.tenant().to_shared())).read;
     let placed = |document: &DocumentId, node: &NodeId| match env.mesh() {
         Ok(mesh) if *document == mesh.into() => true,
         _ => {
@@ -372,14 +375,18 @@ struct Tenants<T> {
 
 impl<T> Tenants<T> {
     /// Reads something of all tenants; of none without a key.
-    fn read(env: &Env, documents: &[DocumentReport], read: impl Fn(PartialTenant) -> Result<T, AdminError>) -> Self {
+    fn read<'d>(
+        env: &Env,
+        documents: impl Iterator<Item = &'d DocumentReport>,
+        read: impl Fn(PartialTenant) -> Result<T, AdminError>,
+    ) -> Self {
         let mut tenants = Self { read: Vec::new(), unread: BTreeMap::new() };
         let (Ok(mesh), true) = (env.mesh(), env.key_file().is_ok()) else { return tenants };
         if let Err(error) = env.signer() {
             tenants.unread.insert("the tenants".to_owned(), error.to_string());
             return tenants;
         }
-        for document in documents.iter().filter(|document| document.document != mesh.into()) {
+        for document in documents.filter(|document| document.document != mesh.into()) {
             let id = TenantId::from(document.document).to_string();
             match excerpts::read(env, Some(&id), &read) {
                 Ok(read) => tenants.read.push(read),

@@ -10,7 +10,6 @@ pub(crate) mod trust_basis;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keymesh_advisor::conditions::list::RETIRED;
 use keymesh_mesh::state::MeshState;
 use keymesh_wire::body::{Body, EditOp, MaskScope, NodeCard, Person, Placement, TenantGenesis};
 use keymesh_wire::ids::{DocumentId, NodeId, Nonce, TenantId};
@@ -34,6 +33,7 @@ use crate::session::env::{Door, Env};
 use crate::session::final_rights::settled_document;
 use crate::session::names::{self, principal_names};
 use crate::session::node_levels::node_levels;
+use crate::session::retired_tenants;
 use crate::session::{author, lost_redundancy, partial_tenant, tenant_lookup};
 use crate::text::Render;
 use crate::text::format::{count, list_words};
@@ -323,14 +323,12 @@ pub fn list(env: &Env) -> Result<TenantList, AdminError> {
     let mesh = env.mesh()?;
     let answers = connect::statuses(env, &env.doors(), mesh);
     let mut held: BTreeMap<DocumentId, (String, BTreeSet<String>)> = BTreeMap::new();
-    let (mut failed, mut reached, mut retired) = (Vec::new(), 0, BTreeSet::new());
+    let retired = retired_tenants::among(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
+    let (mut failed, mut reached) = (Vec::new(), 0);
     for (door, answer) in answers {
         match answer {
             Ok(status) => {
                 reached += 1;
-                retired.extend(
-                    status.conditions.iter().filter(|one| one.code == RETIRED).flat_map(|one| one.tenants.clone()),
-                );
                 for document in status.documents.into_iter().filter(|document| document.document != mesh.into()) {
                     let entry = held.entry(document.document).or_insert_with(|| (document.name, BTreeSet::new()));
                     entry.1.insert(door.name.clone());

@@ -9,7 +9,6 @@ mod state;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use keymesh_mesh::state::{Document, DocumentState};
-use keymesh_mesh::view::PolicyCache;
 use keymesh_wire::body::{Body, Issuer, KeyState};
 use keymesh_wire::ids::StatementId;
 use keymesh_wire::kinds::EndorsementRule;
@@ -22,6 +21,7 @@ use crate::partial_state::PartialState;
 use crate::policy::permits;
 use crate::proposal::fate::{Fate, Fates};
 use crate::proposal::list::{Proposal, decisions_of};
+use crate::views::Views;
 
 /// Everything that admins should know before they sign.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +46,7 @@ pub struct Case {
     state: Arc<DocumentState>,
     of_history: Vec<Warning>,
     preview: Option<Preview>,
-    policies: Arc<Mutex<PolicyCache>>,
+    views: Arc<Mutex<Views>>,
 }
 
 impl Case {
@@ -84,13 +84,7 @@ impl Case {
     /// Prepares a decision in a tenant that was read in part.
     pub fn in_part(tenant: &PartialState, decision: &Body) -> Self {
         let state = Arc::new(DocumentState::Tenant(tenant.assume_loaded().clone()));
-        Self {
-            decisions: vec![decision.clone()],
-            state,
-            of_history: Vec::new(),
-            preview: None,
-            policies: Arc::default(),
-        }
+        Self { decisions: vec![decision.clone()], state, of_history: Vec::new(), preview: None, views: Arc::default() }
     }
 
     fn new(fates: &Fates<'_>, decisions: &[&Body], names: &Names) -> Self {
@@ -99,7 +93,7 @@ impl Case {
             state: fates.document.state().clone(),
             of_history: history::of_decisions(fates, decisions, names),
             preview: None,
-            policies: fates.policies.clone(),
+            views: fates.views.clone(),
         }
     }
 
@@ -112,12 +106,12 @@ impl Case {
 
     /// Assesses the decisions at the time `now`, or at the time of the last block if that is later.
     pub fn assess(self, now: WallTime) -> Assessment {
-        let Self { decisions, state, of_history: mut warnings, preview, policies } = self;
-        let policies = &mut *policies.lock().unwrap_or_else(PoisonError::into_inner);
+        let Self { decisions, state, of_history: mut warnings, preview, views } = self;
+        let views = &mut *views.lock().unwrap_or_else(PoisonError::into_inner);
         let DocumentState::Tenant(tenant) = &*state else { return Assessment { warnings, effects: None } };
         let now = now.max(tenant.last_block);
-        warnings.extend(state::warnings(&state, tenant, &decisions, now, policies));
-        let effects = preview.and_then(|preview| preview.effects(now, policies));
+        warnings.extend(state::warnings(&state, tenant, &decisions, now, views));
+        let effects = preview.and_then(|preview| preview.effects(now, views));
         if effects.is_none() {
             warnings.extend(decisions.iter().flat_map(|decision| without_preview(tenant, decision)));
         }

@@ -14,9 +14,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::state::{Document, DocumentState, TenantState};
-use keymesh_mesh::view::{PolicyCache, TenantView};
 use keymesh_wire::body::{Body, Named, Role, Scope};
 use keymesh_wire::ids::{KeyId, PrincipalId};
 use keymesh_wire::time::WallTime;
@@ -30,6 +28,7 @@ pub use self::words::{warning_lines, with_messages};
 use crate::access_changes::{AccessChange, AccessChanges};
 use crate::outlook::ApprovalLogs;
 use crate::paths::key_path;
+use crate::views::Views;
 
 /// The number of keys that are named for each machine.
 const NAMED_KEYS: usize = 3;
@@ -92,11 +91,8 @@ impl Preview {
     }
 
     /// Compares the states at the time `now`. Returns `None` for the document of a mesh.
-    pub fn effects(&self, now: WallTime, policies: &mut PolicyCache) -> Option<Effects> {
-        let before = Arc::new(TenantView::build(&self.before, None, Ciphertexts::default(), policies)?);
-        let after =
-            TenantView::rebuild(&self.after, None, Ciphertexts::default(), policies, Some(&before), |_, _| None);
-        let after = Arc::new(after?);
+    pub fn effects(&self, now: WallTime, views: &mut Views) -> Option<Effects> {
+        let (before, after) = (views.of(&self.before)?, views.of(&self.after)?);
         let scopes: BTreeSet<Scope> =
             self.steps.iter().filter_map(|step| affected_scope(before.tenant(), step)).collect();
         let renamed = match &self.steps[..] {

@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::state::authority::FirstBlockTrust;
 use keymesh_mesh::state::{Document, TenantState};
-use keymesh_mesh::view::{PolicyCache, TenantView};
+use keymesh_mesh::view::TenantView;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::WallTime;
+
+use crate::views::Views;
 
 /// A document that gets its statements again, in the order of their times.
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub struct History {
     document: Document,
     /// The statements that follow, with the times from which they count.
     following: VecDeque<(WallTime, CheckedStatement)>,
-    policies: PolicyCache,
+    views: Views,
 }
 
 impl History {
@@ -43,7 +44,7 @@ impl History {
         let mut begin = Document::begin(genesis)?;
         let pinned = document.blocks().first().map(|first| first.proposal);
         begin.trust_first_block(FirstBlockTrust { pinned, ..FirstBlockTrust::default() });
-        Some(Self { document: begin, following, policies: PolicyCache::new() })
+        Some(Self { document: begin, following, views: Views::default() })
     }
 
     /// Adds all changes before this time, and returns the document as it was then.
@@ -62,10 +63,9 @@ impl History {
         self.following.front().map(|(time, _)| *time)
     }
 
-    /// Returns the tenant as nodes saw it. The unchanged parts come from the view `before`.
-    pub fn view(&mut self, before: Option<&TenantView>) -> Option<Arc<TenantView>> {
-        let (state, blobs) = (self.document.state(), Ciphertexts::default());
-        TenantView::rebuild(state, None, blobs, &mut self.policies, before, |_, _| None).map(Arc::new)
+    /// Returns the tenant as nodes saw it.
+    pub fn view(&mut self) -> Option<Arc<TenantView>> {
+        self.views.of(self.document.state())
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
         let mut seen = Vec::new();
         for time in [WallTime(0), WallTime(permitted.0 + 1), WallTime(revoked.0 + 1), WallTime(u64::MAX)] {
             history.advance_to(time);
-            let view = history.view(before.as_deref()).expect("a tenant");
+            let view = history.view().expect("a tenant");
             let has_key = may_have(&view, who("agent"), fixture.key, time, &ApprovalLogs::default());
             let is_same = before.is_some_and(|before| have_same_rules(before.tenant(), view.tenant(), &[fixture.key]));
             seen.push((has_key, is_same));

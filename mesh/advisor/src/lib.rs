@@ -48,6 +48,7 @@ pub mod root_options;
 pub mod situation;
 pub mod token_rules;
 pub mod trust_basis;
+pub mod views;
 pub mod words;
 
 #[cfg(test)]

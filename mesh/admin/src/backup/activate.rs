@@ -30,6 +30,7 @@ use crate::session::change_set::{ChangeSet, name_of};
 use crate::session::connect::{self, FetchedDocument, Reader};
 use crate::session::env::{Door, Env};
 use crate::session::names::principal_names;
+use crate::session::retired_tenants;
 use crate::session::saved::{forget_voters, remember_card};
 use crate::session::{equal_proposal, known_admins};
 use crate::tenant::placement::placement;
@@ -147,10 +148,13 @@ pub(super) fn activate_with<R: 'static>(
     }))
 }
 
-/// Returns the tenants that the new nodes have, with their names.
+/// Returns the tenants that the new nodes have, with their names. Retired ones need no restore.
 fn tenants(env: &Env, doors: &[Door], mesh: MeshId) -> BTreeMap<TenantId, String> {
-    let statuses = connect::statuses(env, doors, mesh).into_iter().filter_map(|(_, status)| status.ok());
-    let documents = statuses.flat_map(|status| status.documents).filter(|held| held.document != mesh.into());
+    let statuses =
+        Vec::from_iter(connect::statuses(env, doors, mesh).into_iter().filter_map(|(_, status)| status.ok()));
+    let retired = retired_tenants::among(&statuses);
+    let documents = statuses.into_iter().flat_map(|status| status.documents);
+    let documents = documents.filter(|held| held.document != mesh.into() && !retired.contains(&held.document.into()));
     let named = |tenant: TenantId, name: String| (tenant, if name.is_empty() { tenant.to_string() } else { name });
     documents.map(|held| named(held.document.into(), held.name)).collect()
 }

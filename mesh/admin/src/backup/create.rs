@@ -77,10 +77,13 @@ pub fn write<'e>(
         unread: None,
     })?;
     let (mut documents, mut unreadable, mut holders) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut retired = BTreeSet::new();
     for (document, doors) in places {
         match source.read(document, &doors)? {
             Some(snapshot) if create.leaves_out(&snapshot.document) => {}
             Some(snapshot) => {
+                retired
+                    .extend(snapshot.document.tenant().filter(|tenant| tenant.has_ended()).map(|tenant| tenant.tenant));
                 let sets = snapshot.document.tenant().into_iter().flat_map(|tenant| tenant.recovery_sets.values());
                 holders.extend(sets.flat_map(|set| &set.holders.holders).map(|one| (one.name.clone(), one.sealing)));
                 let saved = save(&mut backup, &source, snapshot, &doors)?;
@@ -117,6 +120,8 @@ pub fn write<'e>(
         let contained = report.documents.iter().filter(|document| document.document != source.mesh.into());
         tenants
             .extend(contained.map(|document| (document.document.into(), document.tenant.clone().unwrap_or_default())));
+        // Operators may remove the nodes of a retired tenant.
+        tenants.retain(|tenant, _| !retired.contains(tenant));
         if let Err(error) = last.save(key, tenants) {
             env.warn(WarningKind::File, format_args!("the next backup will not notice if it lacks a tenant: {error}"));
         }

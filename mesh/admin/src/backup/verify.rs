@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use keymesh_client::holder::HolderSecret;
+use keymesh_mesh::state::TenantState;
 use keymesh_mesh::state::authority::EVERY_DOCUMENT;
 use keymesh_wire::body::{Body, VerifiedBackup};
 use keymesh_wire::ids::{DocumentId, StatementId, TenantId};
@@ -50,6 +51,9 @@ fn record(env: &Env, mut report: BackupReport, contained: &BTreeSet<StatementId>
             false => ChangeSet::on_named_tenant(env, Some(&TenantId::from(document.document).to_string())),
         };
         if let Ok(changes) = &changes {
+            if changes.held.document.tenant().is_some_and(TenantState::has_ended) {
+                continue;
+            }
             let lacks = freshness::of_backup(contained, verified.created, &changes.held.document);
             document.outdated = lacks.or(document.outdated.take());
         }

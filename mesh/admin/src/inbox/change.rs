@@ -201,7 +201,13 @@ mod tests {
         connect(&mut inbox.proposals);
         let held = FetchedDocument::unread(mesh.document.clone());
         let read = vec![Place { held, doors: Vec::new(), names: Names::default() }, place];
-        inbox.places = Some(Places { read, unread: Default::default(), hidden: Default::default(), no_key: None });
+        inbox.places = Some(Places {
+            read,
+            unread: Default::default(),
+            hidden: Default::default(),
+            retired: Vec::new(),
+            no_key: None,
+        });
         inbox
     }
 

@@ -21,6 +21,7 @@ use std::path::PathBuf;
 use keymesh_mesh::state::departures::Standing;
 use keymesh_wire::body::{Body, NodeCard};
 use keymesh_wire::ids::{DocumentId, NodeId, PrincipalId, StatementId, TenantId};
+use keymesh_wire::printable::shell_word;
 use keymesh_wire::quorum::majority;
 use keymesh_wire::time::{Millis, WallTime};
 
@@ -41,6 +42,7 @@ use crate::session::connect::{self, FetchedDocument, NodeSelection};
 use crate::session::env::{ChangedDocument, Env};
 use crate::session::node_reports::query_nodes;
 use crate::session::places::is_hidden;
+use crate::session::retired_tenants;
 use crate::session::saved::remember_card;
 use crate::session::tenant_lookup;
 use crate::text::Render;
@@ -248,7 +250,16 @@ impl Run {
     /// Takes the next step in the next tenant or, after the last one, in the mesh.
     fn continue_round(&mut self, env: &Env, mut round: Round) -> Result<(), AdminError> {
         if let Some((id, (name, stored_at))) = round.tenants.pop_first() {
-            self.visit_tenant(env, &round.mesh, id, &name, &stored_at)?;
+            let statuses = || round.reports.iter().filter_map(NodeReport::status);
+            let has_answered =
+                |node: &NodeId| statuses().any(|status| status.node == *node && !status.documents.is_empty());
+            if retired_tenants::among(statuses()).contains(&id) {
+                self.skip_retired(&name, &stored_at);
+            } else if stored_at.is_empty() && round.mesh.mesh().nodes.keys().all(has_answered) {
+                self.report.afterwards.push(format!("tenant {name} of your context is on no node, and was left out"));
+            } else {
+                self.visit_tenant(env, &round.mesh, id, &name, &stored_at)?;
+            }
             self.round = Some(round);
             return Ok(());
         }
@@ -275,6 +286,17 @@ impl Run {
         self.record(name_of(&mesh.document), format!("admit {}", list_words(&names_of(&self.nodes.successors))), state)
     }
 
+    /// Leaves a retired tenant where it is, on these nodes.
+    fn skip_retired(&mut self, name: &str, nodes: &BTreeSet<NodeId>) {
+        if nodes.iter().any(|node| self.nodes.leaves(node)) {
+            let save = format!("keymesh audit --json --tenant {}", shell_word(name));
+            self.report.afterwards.insert(
+                0,
+                format!("FIRST, if the audit records of the retired tenant {name} are needed, save them: {save}"),
+            );
+        }
+    }
+
     /// Reads a tenant, and takes its next step.
     fn visit_tenant(
         &mut self,
@@ -285,6 +307,11 @@ impl Run {
         stored_at: &BTreeSet<NodeId>,
     ) -> Result<(), AdminError> {
         let (what, state) = match connect::tenant_document(env, Some(&id.to_string()), NodeSelection::All) {
+            // A node that was displaced earlier does not know of the retirement.
+            Ok(read) if read.held.tenant().has_ended() => {
+                self.skip_retired(name, stored_at);
+                return Ok(());
+            }
             Ok(read) => return self.move_tenant(env, read),
             Err(error) if is_hidden(&error) && !stored_at.is_empty() => match self.hidden(mesh, stored_at) {
                 Some(why) => ("move it", StepState::Blocked { why }),

@@ -31,7 +31,9 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::lost_redundancy;
 use crate::session::places::{Place, Places};
+use crate::text::format::printable;
 use crate::text::names::Names;
+use crate::warning::WarningKind;
 
 /// Shows what revoking a person would do, and signs nothing.
 pub fn preview(env: &Env, who: &str) -> Result<RevokedPerson, AdminError> {
@@ -79,6 +81,12 @@ fn find(env: &Env, who: &str) -> Result<(RevokedPerson, Vec<OpenPlace>), AdminEr
     if subject.principal == Some(signer.principal()) {
         return Err(AdminError::usage("this is your own key, and you would know the new keys, too")
             .hint("ask another admin to run this command"));
+    }
+    for name in &places.retired {
+        let what = format!(
+            "tenant {name} is retired, and was left out; to end access to its audit records, add --tenant {name}"
+        );
+        env.warn(WarningKind::LimitedEffect, printable(&what));
     }
     let (mut unread, hidden) = (places.gaps(), places.hidden);
     let mut open = Vec::new();

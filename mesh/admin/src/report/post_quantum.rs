@@ -147,9 +147,7 @@ impl QuantumReport {
         let mut lines: Vec<Line> =
             self.roots.iter().flat_map(|root| root.describe(keys, self.roots.len() > 1)).collect();
         if self.roots.is_empty() {
-            lines.push(Line::Fact(format!(
-                "Once the tenant has a root, {keys} are protected against quantum computers."
-            )));
+            lines.push(Line::Fact(format!("Under a live root, {keys} are protected against quantum computers.")));
         }
         if self.due > 0 {
             let due = count(self.due, "key");

@@ -127,15 +127,15 @@ pub fn keep_running(mesh: &Document, seated: &[SeatedNode]) -> Option<String> {
     let signed: BTreeSet<NodeId> = seated.iter().flat_map(|node| node.removed_by.iter().copied()).collect();
     let others = state.admins.iter().filter(|(id, admin)| !signed.contains(id) && !admin.suspended);
     let others = operators.sorted(others.map(|(id, _)| id));
-    let (who, votes, them) = match names.len() {
-        1 => (names[0].clone(), "votes", "it"),
-        _ => (list_words(&names), "vote", "them"),
+    let (who, votes, they, them) = match names.len() {
+        1 => (names[0].clone(), "votes", "it", "it"),
+        _ => (list_words(&names), "vote", "they", "them"),
     };
     let who_else = if others.is_empty() { "more operators".to_owned() } else { others.join(" or ") };
     let names = names.join(" ");
     Some(format!(
         "{who} left the mesh, but still {votes} on its changes, because no more than half of the operators removed {them}. \
-         Keep {them} running until {who_else} also ran: keymesh node remove {names}. If {them} cannot run any more: keymesh \
+         Keep {them} running until {who_else} also ran: keymesh node remove {names}. If {they} cannot run any more: keymesh \
          mesh lost {names}"
     ))
 }

@@ -62,7 +62,7 @@ pub struct TenantEntry {
     pub nodes: Vec<String>,
     /// True if another tenant has the same name.
     pub ambiguous: bool,
-    /// True if a node reports that it is retired.
+    /// True if its nodes report that it is retired.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retired: bool,
 }

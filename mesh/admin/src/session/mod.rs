@@ -47,6 +47,7 @@ mod partition;
 pub mod places;
 pub mod presence;
 pub(crate) mod refusals;
+pub(crate) mod retired_tenants;
 pub(crate) mod revoked_rights;
 pub mod right;
 pub(crate) mod root_lookup;

@@ -16,6 +16,7 @@ use keymesh_wire::ids::{NodeId, PrincipalId, TenantId};
 use super::author::{with_departed, with_former};
 use super::connect::{self, FetchedDocument, FetchedTenant, NodeSelection};
 use super::env::{Door, Env};
+use super::retired_tenants;
 use super::{abandoned_restores, tenant_lookup};
 use crate::error::{AdminError, ErrorKind, without_address};
 use crate::report::pending::Gap;
@@ -65,6 +66,8 @@ pub struct Places {
     pub unread: BTreeMap<String, String>,
     /// Tenants that nodes refuse to show to this key.
     pub hidden: BTreeSet<String>,
+    /// The names of retired tenants, which are read only with `--tenant`.
+    pub retired: Vec<String>,
     /// The error if the key cannot be used. Then, only the mesh's document was read.
     pub no_key: Option<AdminError>,
 }
@@ -104,13 +107,16 @@ impl Places {
         let expected: BTreeSet<NodeId> = connect::expected_nodes(&mesh.document).iter().map(|card| card.node).collect();
         responses.retain(|(door, status)| status.is_ok() || door.node.is_none_or(|node| expected.contains(&node)));
         let unread = silent(&responses, &mesh.failed);
-        let tenants = match named {
+        let mut tenants = match named {
             Some(named) => BTreeMap::from([(named, String::new())]),
             None => known_tenants(env, &responses),
         };
+        let ended = retired_tenants::among(responses.iter().filter_map(|(_, status)| status.as_ref().ok()));
+        let retired = tenants.extract_if(.., |tenant, _| named.is_none() && ended.contains(tenant));
+        let retired = retired.map(|(_, name)| name).collect();
         let names = with_departed(Names::of_mesh(mesh.mesh()), env);
         let read = vec![Place { held: mesh, doors, names }];
-        let mut places = Self { read, unread, hidden: BTreeSet::new(), no_key: None };
+        let mut places = Self { read, unread, hidden: BTreeSet::new(), retired, no_key: None };
         let signer = match signer {
             Ok(signer) => signer,
             Err(error) if named.is_some() => return Err(error),

@@ -62,7 +62,7 @@ pub(super) fn is_restoring(held: &FetchedDocument, tenants: &[CheckedTenant]) ->
             .into_iter()
             .flat_map(|root| &root.committees)
             .flat_map(|one| &one.spec.members);
-        custodians.chain(state.nodes().keys()).any(|node| mesh.replaced.contains_key(node))
+        !state.is_retired() && custodians.chain(state.nodes().keys()).any(|node| mesh.replaced.contains_key(node))
     };
     Proposal::all(&held.document).any(|one| one.support.kind == "restore" && !abandoned.contains(&one.id()))
         || tenants.iter().any(is_left_behind)

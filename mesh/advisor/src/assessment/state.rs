@@ -6,12 +6,11 @@ use std::sync::Arc;
 
 use cedar_policy::Effect;
 use data_encoding::HEXLOWER;
-use keymesh_mesh::cold_store::Ciphertexts;
 use keymesh_mesh::evidence::{self, forms, join};
 use keymesh_mesh::policy::{Policy, PolicyRequest, evaluate};
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::{DocumentState, TenantState};
-use keymesh_mesh::view::{PolicyCache, TenantView, with_request};
+use keymesh_mesh::view::{TenantView, with_request};
 use keymesh_wire::body::{Body, EvidenceRoot, InstanceFacts, KeyState, NewPolicy, Owner, OwnerChange, Quota, Scope};
 use keymesh_wire::ids::{BlobHash, KeyId};
 use keymesh_wire::time::WallTime;
@@ -24,6 +23,7 @@ use crate::policy::explain::Explainer;
 use crate::policy::permits::{self, Grantee, StandardPermit};
 use crate::policy::review::other_facts;
 use crate::published_roots::{has_subject, source_of};
+use crate::views::Views;
 
 /// More approvals than a policy can sensibly require.
 const MANY_APPROVALS: usize = 32;
@@ -35,9 +35,9 @@ pub(super) fn warnings(
     tenant: &TenantState,
     decisions: &[Body],
     now: WallTime,
-    policies: &mut PolicyCache,
+    views: &mut Views,
 ) -> Vec<Warning> {
-    let view = LazyCell::new(|| TenantView::build(state, None, Ciphertexts::default(), policies));
+    let view = LazyCell::new(|| views.of(state));
     let mut warnings = foreign_certificates(decisions);
     for decision in decisions {
         match decision {

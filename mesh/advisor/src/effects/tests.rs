@@ -6,7 +6,7 @@ use crate::test_tenant::{NOW, TestTenant, folded};
 
 fn effects(tenant: &TestTenant, steps: &[Body]) -> Effects {
     Preview::of(&folded(&tenant.tenant), steps.to_vec())
-        .and_then(|preview| preview.effects(NOW, &mut PolicyCache::new()))
+        .and_then(|preview| preview.effects(NOW, &mut Views::default()))
         .expect("steps")
 }
 

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use keymesh_mesh::state::Document;
-use keymesh_mesh::view::PolicyCache;
 use keymesh_wire::body::{Body, Ending, Loan, OwnerChange, Role, Scope, Target, VersionEnd};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::{EndorsementRule, Order};
@@ -24,6 +23,7 @@ pub use self::in_effect::{contradicts, holds};
 use super::list::{Proposal, as_steps, decisions_of, given_roles};
 use super::objects::{Object, Touched, touched};
 use crate::names::gateway_name;
+use crate::views::Views;
 
 /// The time for which nodes count a signature. The test of fates compares it with the core.
 const SIGNATURE_LIFE: Millis = Millis::seconds(30 * 24 * 3600);
@@ -133,13 +133,13 @@ pub struct Fates<'d> {
     pub(crate) document: &'d Document,
     /// The statements that write each object, whether they have taken effect or not.
     writers: OnceCell<BTreeMap<Object, Vec<usize>>>,
-    /// The parsed policies, which the assessments of all proposals share.
-    pub(crate) policies: Arc<Mutex<PolicyCache>>,
+    /// The views, which the assessments of all proposals share.
+    pub(crate) views: Arc<Mutex<Views>>,
 }
 
 impl<'d> Fates<'d> {
     pub fn of(document: &'d Document) -> Self {
-        Self { document, writers: OnceCell::new(), policies: Arc::default() }
+        Self { document, writers: OnceCell::new(), views: Arc::default() }
     }
 
     pub fn fate(&self, id: &StatementId) -> Fate {

@@ -444,7 +444,7 @@ fn messages_of_fleets_match_the_golden_files() {
 fn every_golden_file_is_checked_by_a_test() {
     let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
     let files = std::fs::read_dir(directory).expect("the directory exists").count();
-    assert_eq!(files, KINDS + 119);
+    assert_eq!(files, KINDS + 120);
 }
 
 fn hybrid_secret() -> HybridSecret {

@@ -16,8 +16,10 @@ use crate::clock;
 /// lasted, but a script that has just stopped a node must not be told that machines get their keys.
 pub fn present(node: &Node, view: &View) -> Vec<PublicCondition> {
     let around = surroundings(node, view);
-    let mut found: Vec<Finding> =
-        served_tenants(view).flat_map(|tenant| conditions::of_releases(tenant, &around)).collect();
+    // No restore places a retired tenant on the new nodes, which still have to say that it needs none.
+    let ended = view.tenants.values().map(|held| held.tenant()).filter(|tenant| tenant.has_ended());
+    let tenants = served_tenants(view).filter(|tenant| !tenant.has_ended()).chain(ended);
+    let mut found: Vec<Finding> = tenants.flat_map(|tenant| conditions::of_releases(tenant, &around)).collect();
     let of_node = conditions::of_node(&NodeFacts { not_serving: node.not_serving_reason(), ..NodeFacts::default() });
     found.extend(of_node.into_iter().filter(|finding| finding.condition.code == NOT_SERVING));
     let mut all = Vec::clone(&node.health.conditions());

@@ -114,7 +114,9 @@ impl Node {
     /// Returns a warning if tenants have audit records here that no other node may keep.
     pub(crate) fn single_copy_warning(&self) -> Option<String> {
         let view = self.view();
-        let tenants = self.copying.state().outbox.alone(|owner| !allowed(&view, owner).is_empty());
+        let has_ended =
+            |owner: &Owner| owner.and_then(|id| view.tenant(&id)).is_some_and(|held| held.tenant().has_ended());
+        let tenants = self.copying.state().outbox.alone(|owner| has_ended(owner) || !allowed(&view, owner).is_empty());
         (tenants > 0 && view.members.len() > 1).then(|| {
             let of = if tenants == 1 { "a tenant".to_owned() } else { format!("{tenants} tenants") };
             format!(

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{Step, time};
-use crate::lives::commands::{output, words};
+use crate::lives::commands::{output, waits, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::Life;
 
@@ -38,6 +38,8 @@ fn retire(life: &mut Life) -> Result<(), Fault> {
     is_refused(life, &retirement, "can still bring back")?;
     time::pass_erasure(life)?;
     life.must(admin, &retirement)?;
+    let repeated = life.must(admin, &retirement)?;
+    Check::Effect.require(!waits(&repeated.value), "a repeated retirement waits for endorsements")?;
     life.soon(|| shows(life, admin, &in_tenant("status"), "retired-tenant"))?;
     is_refused(life, &in_tenant("key create lab/disks/two"), "is retired")?;
     // `status` says nothing about the erasures of a retired tenant, so this waits for the block that announces that of its root.

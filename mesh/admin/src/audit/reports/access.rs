@@ -11,7 +11,7 @@ use keymesh_advisor::history::{History, have_same_rules};
 use keymesh_advisor::outlook::ApprovalLogs;
 use keymesh_advisor::policy::candidates::PermitIndex;
 use keymesh_advisor::requests::Delivery;
-use keymesh_mesh::cold_store::Ciphertexts;
+use keymesh_advisor::views::Views;
 use keymesh_mesh::release::RefusalReason;
 use keymesh_mesh::state::tenant::ByRoot;
 use keymesh_mesh::state::{Document, TenantState};
@@ -244,7 +244,7 @@ impl Search<'_> {
         let (mut time, mut before) = (since, None::<Arc<TenantView>>);
         loop {
             history.advance_to(time);
-            let Some(view) = history.view(before.as_deref()) else { return Ok(()) };
+            let Some(view) = history.view() else { return Ok(()) };
             // Approvals that were used up earlier are not distinguished.
             let unused = ApprovalLogs::new(view.tenant().nodes.keys().copied(), []);
             match &before {
@@ -290,10 +290,10 @@ fn search<'k>(
     if let Some(until) = sources.until {
         return search.evaluate_period(document, members, sources.since, until).map(|()| (search, None));
     }
-    let Some(view) = TenantView::build(document.state(), None, Ciphertexts::default(), &mut BTreeMap::new()) else {
+    let Some(view) = Views::default().of(document.state()) else {
         unreachable!("fetched as a tenant's document and checked to be one")
     };
-    let machines = Machines::with_renewals(&Arc::new(view), members.iter().copied(), sources.now);
+    let machines = Machines::with_renewals(&view, members.iter().copied(), sources.now);
     search.evaluate(&machines, machines.view.agents.keys(), logs).map(|()| (search, heirs::find(&machines, keys, logs)))
 }
 

@@ -89,6 +89,7 @@ pub fn holds(document: &Document, statement: &CheckedStatement) -> bool {
                 && !Proposal::all_decisions(document)
                     .any(|(_, other)| matches!(other, Body::SetOwner(other) if other.key == new.key))
         }
+        (Body::RetireTenant, _, Some(tenant)) => tenant.is_retired,
         (Body::AcceptProvider(provider), _, Some(tenant)) => tenant.accepted_providers.contains(provider),
         (Body::NameHolders(named), _, Some(tenant)) => {
             let newest = tenant.newest_recovery_set(&named.root);
