@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [checks, first-boot]
+        job: [checks, boots]
     # Without micromamba, the programs for the manual are compiled, too.
     timeout-minutes: 120
     # The tests need root for namespaces and loop devices, and Debian's packages for their guests.

@@ -35,6 +35,7 @@ use crate::session::change_set::ChangeSet;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::generation::Caution;
+use crate::session::level_gate::ensure_active;
 use crate::session::partial_tenant::{PartialTenant, excerpts};
 use crate::session::sealing::{KeyBytes, Material};
 use crate::session::{lookup, names, subject};
@@ -213,6 +214,7 @@ fn plan(
     mut part: PartialTenant,
     replaced: &Cell<Option<PrincipalId>>,
 ) -> Result<Addition, AdminError> {
+    ensure_active(part.tenant())?;
     let signer = env.signer()?;
     let launcher = new.launcher.clone().unwrap_or_else(|| signer.clone());
     if new.replace.is_some() {

@@ -254,7 +254,7 @@ impl Run {
             let has_answered =
                 |node: &NodeId| statuses().any(|status| status.node == *node && !status.documents.is_empty());
             if retired_tenants::among(statuses()).contains(&id) {
-                self.skip_retired(&name, &stored_at);
+                self.skip_retired(&name);
             } else if stored_at.is_empty() && round.mesh.mesh().nodes.keys().all(has_answered) {
                 self.report.afterwards.push(format!("tenant {name} of your context is on no node, and was left out"));
             } else {
@@ -286,15 +286,14 @@ impl Run {
         self.record(name_of(&mesh.document), format!("admit {}", list_words(&names_of(&self.nodes.successors))), state)
     }
 
-    /// Leaves a retired tenant where it is, on these nodes.
-    fn skip_retired(&mut self, name: &str, nodes: &BTreeSet<NodeId>) {
-        if nodes.iter().any(|node| self.nodes.leaves(node)) {
-            let save = format!("keymesh audit --json --tenant {}", shell_word(name));
-            self.report.afterwards.insert(
-                0,
-                format!("FIRST, if the audit records of the retired tenant {name} are needed, save them: {save}"),
-            );
-        }
+    /// Leaves a retired tenant where it is.
+    fn skip_retired(&mut self, name: &str) {
+        let (nodes, save) =
+            (list_words(&self.report.leaving), format!("keymesh audit --json --tenant {}", shell_word(name)));
+        let advice = format!(
+            "FIRST, if the retired tenant {name} was on {nodes}, and its audit records are needed, save them: {save}"
+        );
+        self.report.afterwards.insert(0, advice);
     }
 
     /// Reads a tenant, and takes its next step.
@@ -309,7 +308,7 @@ impl Run {
         let (what, state) = match connect::tenant_document(env, Some(&id.to_string()), NodeSelection::All) {
             // A node that was displaced earlier does not know of the retirement.
             Ok(read) if read.held.tenant().has_ended() => {
-                self.skip_retired(name, stored_at);
+                self.skip_retired(name);
                 return Ok(());
             }
             Ok(read) => return self.move_tenant(env, read),

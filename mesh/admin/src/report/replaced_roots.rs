@@ -49,7 +49,7 @@ impl RootDecisions {
     /// Describes the state of any root: `live` or `otherwise`, unless it is replaced or has lost its custodians.
     pub fn state(&self, live: bool, otherwise: &str) -> String {
         let made =
-            if self.has_lost_custodians { "CLOSED; too many of its custodians are declared lost" } else { "live" };
+            if self.has_lost_custodians { "CLOSED, unless custodians return that are declared lost" } else { "live" };
         self.describe(live).unwrap_or_else(|| if live { made } else { otherwise }.to_owned())
     }
 }

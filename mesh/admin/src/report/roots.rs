@@ -301,7 +301,9 @@ impl RootReport {
         let usual = RootDecisions { retired, ..self.decisions }.state(self.live, "being created");
         let problem = match self.problem {
             Some(RootState::Lost) => "LOST with its custodians, because it has no recovery holders with shares",
-            Some(RootState::Recoverable) => "CLOSED until its recovery holders recover it",
+            Some(RootState::Recoverable) => {
+                "CLOSED until its recovery holders recover it, unless lost custodians return"
+            }
             Some(RootState::Frozen) => "FROZEN",
             Some(RootState::ShortOfCustodians) => {
                 let members = || self.committees.iter().flat_map(|committee| &committee.layout.members);

@@ -156,7 +156,9 @@ impl<'e> Source<'e> {
             Connection::Anonymous(_) => None,
             Connection::SignedIn(_) => reader.audit_head(status.audit_sequence),
         };
-        let outdated = freshness::of_node(&door.name, &status, &document.state().serving_nodes());
+        // A retired tenant gets no keys that a node could miss.
+        let is_in_use = !document.tenant().is_some_and(|tenant| tenant.has_ended());
+        let outdated = freshness::of_node(&door.name, &status, &document.state().serving_nodes()).filter(|_| is_in_use);
         Ok(Snapshot { document, node: status.node, digest: held.digest.clone(), audit, reader, outdated })
     }
 
