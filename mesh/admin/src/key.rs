@@ -6,10 +6,11 @@
 pub mod adopt;
 pub mod assign;
 pub mod deleted;
-pub(crate) mod destroy_many;
+mod destroy_many;
 mod end_version;
 pub mod expire;
 pub(crate) mod index_users;
+pub mod last;
 pub(crate) mod left_out;
 pub mod max_age;
 pub mod of_clients;

@@ -12,10 +12,10 @@ use crate::session::connect::{FetchedTenant, NodeSelection};
 use crate::session::env::Env;
 
 /// Maximum number of keys in one change, so that admins can still read it.
-pub(crate) const MAX_KEYS: usize = 200;
+pub(super) const MAX_KEYS: usize = 200;
 
 /// Keys that are no longer needed.
-pub(crate) trait Doomed: Serialize + Send + 'static {
+pub(super) trait Doomed: Serialize + Send + 'static {
     /// The data that is lost with them.
     const LOST: &str;
 
@@ -28,7 +28,7 @@ pub(crate) trait Doomed: Serialize + Send + 'static {
     fn describe(&self, verb: &str) -> String;
 }
 
-pub(crate) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> Result<Plan, AdminError> {
+pub(super) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> Result<Plan, AdminError> {
     let keys = found.keys();
     if keys.is_empty() {
         return Ok(Plan::done(ChangeOutcome::new(SentReport::default(), found.describe("")).facts(found)));
@@ -58,6 +58,6 @@ pub(crate) fn propose<D: Doomed>(env: &Env, tenant: FetchedTenant, found: D) -> 
 }
 
 /// Returns the line about the keys that exceed [`MAX_KEYS`].
-pub(crate) fn remaining(keys: usize) -> Option<String> {
+pub(super) fn remaining(keys: usize) -> Option<String> {
     (keys > 0).then(|| format!("for {keys} more, repeat this once these are destroyed"))
 }

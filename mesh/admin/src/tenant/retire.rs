@@ -1,4 +1,4 @@
-//! Retires a tenant whose keys are all erased, and destroys its keys before that.
+//! Retires a tenant whose keys are all erased.
 //!
 //! The retirement itself loses nothing. Keys end through their own destructions, which admins can cancel for a day, and which a
 //! machine stops by asking for its key.
@@ -10,17 +10,14 @@ use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, KeyState};
 use keymesh_wire::ids::{KeyId, KeyringId};
 use keymesh_wire::printable::shell_word;
-use serde::Serialize;
 
 use crate::error::AdminError;
-use crate::key::destroy_many::{self, Doomed, MAX_KEYS};
 use crate::plan::{Draft, Plan};
 use crate::session::change_set::ChangeSet;
-use crate::session::connect::{self, NodeSelection};
+use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::level_gate::ensure_rule;
-use crate::text::format::{count, printable};
-use crate::text::names::key_path;
+use crate::text::format::count;
 use crate::text::time::moment;
 
 /// Proposes to retire a tenant, or endorses that.
@@ -37,15 +34,6 @@ pub fn propose(env: &Env, name: &str) -> Result<Plan, AdminError> {
     Ok(Draft::of(env, changes).warn(Vec::from_iter(impact)).send(NodeSelection::All, move |_, sent| {
         sent.outcome(format!("tenant {name} {} retired", sent.report().verb()))
     }))
-}
-
-/// Proposes to destroy the keys of a tenant, or endorses that.
-pub fn destroy_keys(env: &Env, name: &str) -> Result<Plan, AdminError> {
-    let fetched = connect::tenant_document(env, Some(name), NodeSelection::All)?;
-    fetched.held.ensure_confirmed(env)?;
-    ensure_rule(fetched.held.tenant(), Rule::TENANTS_RETIRE)?;
-    let keys = LastKeys::of(fetched.held.tenant());
-    destroy_many::propose(env, fetched, keys)
 }
 
 /// Returns an error if a proposal retires a tenant that has got a key since.
@@ -69,60 +57,11 @@ fn ensure_empty(tenant: &TenantState) -> Result<(), AdminError> {
     }
 }
 
-fn undestroyed(tenant: &TenantState) -> impl Iterator<Item = (KeyId, KeyringId)> {
+pub(crate) fn undestroyed(tenant: &TenantState) -> impl Iterator<Item = (KeyId, KeyringId)> {
     tenant.keys.iter().filter(|(_, key)| key.state != KeyState::Destroyed).map(|(id, key)| (*id, key.keyring))
 }
 
-fn command(tenant: &PartialState) -> String {
+/// Returns the command that retires this tenant.
+pub(crate) fn command(tenant: &PartialState) -> String {
     format!("keymesh tenant retire {}", shell_word(tenant.name()))
-}
-
-/// The keys that keep a tenant from retiring.
-#[derive(Debug, Serialize)]
-struct LastKeys {
-    /// The first ones by id, so that the same command of another admin agrees to the same ones.
-    keys: Vec<Entry>,
-    /// The number of further ones, for a later change.
-    remaining: usize,
-    #[serde(skip)]
-    command: String,
-}
-
-#[derive(Debug, Serialize)]
-struct Entry {
-    key: KeyId,
-    keyring: KeyringId,
-    path: String,
-}
-
-impl LastKeys {
-    fn of(tenant: &TenantState) -> Self {
-        let mut all = undestroyed(tenant);
-        let entry = |(key, keyring)| Entry { key, keyring, path: key_path(tenant, &key) };
-        Self {
-            keys: all.by_ref().take(MAX_KEYS).map(entry).collect(),
-            remaining: all.count(),
-            command: command(tenant),
-        }
-    }
-}
-
-impl Doomed for LastKeys {
-    const LOST: &str = "All disks, secrets and backups that they encrypt";
-    const CAN_BE_NEEDED: bool = true;
-
-    fn keys(&self) -> Vec<(KeyId, KeyringId)> {
-        self.keys.iter().map(|one| (one.key, one.keyring)).collect()
-    }
-
-    fn describe(&self, verb: &str) -> String {
-        let mut lines = vec![match self.keys.len() {
-            0 => "no key is left to destroy".to_owned(),
-            keys => format!("{verb} {}:", count(keys, "key")),
-        }];
-        lines.extend(self.keys.iter().map(|one| format!("  {}", one.path)));
-        let last = || format!("once all keys are erased, run: {}", self.command);
-        lines.push(destroy_many::remaining(self.remaining).unwrap_or_else(last));
-        lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
-    }
 }

@@ -5,6 +5,7 @@ mod post_quantum;
 
 use clap::{Args, Subcommand};
 use keymesh_admin::error::AdminError;
+use keymesh_admin::key;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::tenant::{self, NewTenant};
 use keymesh_admin::upgrade::{self, SharedKeys};
@@ -286,7 +287,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Displace(command) => displace::run(env, &command),
         Command::Retire { name, destroy_keys, consent } => {
             super::advise_for(env, Some(&name));
-            let plan = if destroy_keys { tenant::retire::destroy_keys } else { tenant::retire::propose };
+            let plan = if destroy_keys { key::last::destroy } else { tenant::retire::propose };
             consent.apply(env, plan(env, &name)?)
         }
     }
