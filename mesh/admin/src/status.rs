@@ -175,7 +175,7 @@ fn examine(
     let documents = status::compare(&nodes);
     let around = surroundings(env, held, &nodes);
     let denials = SignedDenials::read(env);
-    let retired = retired_tenants::among(nodes.iter().filter_map(NodeReport::status));
+    let retired = retired_tenants::among(nodes.iter().map(NodeReport::status));
     let in_use = documents.iter().filter(|held| !retired.contains(&held.document.into()));
     let tenants = Tenants::read(env, in_use, |part| CheckedTenant::read(env, part, (&nodes, &around), &denials));
     let mut places = places(env, held, &documents)?;

@@ -323,7 +323,7 @@ pub fn list(env: &Env) -> Result<TenantList, AdminError> {
     let mesh = env.mesh()?;
     let answers = connect::statuses(env, &env.doors(), mesh);
     let mut held: BTreeMap<DocumentId, (String, BTreeSet<String>)> = BTreeMap::new();
-    let retired = retired_tenants::among(answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()));
+    let retired = retired_tenants::among(answers.iter().map(|(_, answer)| answer.as_ref().ok()));
     let (mut failed, mut reached) = (Vec::new(), 0);
     for (door, answer) in answers {
         match answer {

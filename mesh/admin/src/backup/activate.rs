@@ -150,10 +150,9 @@ pub(super) fn activate_with<R: 'static>(
 
 /// Returns the tenants that the new nodes have, with their names. Retired ones need no restore.
 fn tenants(env: &Env, doors: &[Door], mesh: MeshId) -> BTreeMap<TenantId, String> {
-    let statuses =
-        Vec::from_iter(connect::statuses(env, doors, mesh).into_iter().filter_map(|(_, status)| status.ok()));
-    let retired = retired_tenants::among(&statuses);
-    let documents = statuses.into_iter().flat_map(|status| status.documents);
+    let statuses = Vec::from_iter(connect::statuses(env, doors, mesh).into_iter().map(|(_, status)| status.ok()));
+    let retired = retired_tenants::among(statuses.iter().map(Option::as_ref));
+    let documents = statuses.into_iter().flatten().flat_map(|status| status.documents);
     let documents = documents.filter(|held| held.document != mesh.into() && !retired.contains(&held.document.into()));
     let named = |tenant: TenantId, name: String| (tenant, if name.is_empty() { tenant.to_string() } else { name });
     documents.map(|held| named(held.document.into(), held.name)).collect()

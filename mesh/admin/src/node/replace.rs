@@ -253,7 +253,7 @@ impl Run {
             let statuses = || round.reports.iter().filter_map(NodeReport::status);
             let has_answered =
                 |node: &NodeId| statuses().any(|status| status.node == *node && !status.documents.is_empty());
-            if retired_tenants::among(statuses()).contains(&id) {
+            if retired_tenants::among(round.reports.iter().map(NodeReport::status)).contains(&id) {
                 self.skip_retired(&name);
             } else if stored_at.is_empty() && round.mesh.mesh().nodes.keys().all(has_answered) {
                 self.report.afterwards.push(format!("tenant {name} of your context is on no node, and was left out"));
@@ -289,7 +289,7 @@ impl Run {
     /// Leaves a retired tenant where it is.
     fn skip_retired(&mut self, name: &str) {
         let (nodes, save) =
-            (list_words(&self.report.leaving), format!("keymesh audit --json --tenant {}", shell_word(name)));
+            (list_words(&self.report.leaving), format!("keymesh audit --format jsonl --tenant {}", shell_word(name)));
         let advice = format!(
             "FIRST, if the retired tenant {name} was on {nodes}, and its audit records are needed, save them: {save}"
         );

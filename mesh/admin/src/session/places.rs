@@ -111,7 +111,7 @@ impl Places {
             Some(named) => BTreeMap::from([(named, String::new())]),
             None => known_tenants(env, &responses),
         };
-        let ended = retired_tenants::among(responses.iter().filter_map(|(_, status)| status.as_ref().ok()));
+        let ended = retired_tenants::among(responses.iter().map(|(_, status)| status.as_ref().ok()));
         let retired = tenants.extract_if(.., |tenant, _| named.is_none() && ended.contains(tenant));
         let retired = retired.map(|(_, name)| name).collect();
         let names = with_departed(Names::of_mesh(mesh.mesh()), env);

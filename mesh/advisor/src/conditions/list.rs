@@ -451,7 +451,7 @@ pub static CONDITIONS: &[Condition] = &[
     // Weaknesses to remove in the next months.
     Condition::new(RETIRED, Info, Check::Tenant(tenant::retired))
         .says("it is retired, has no keys, and needs no node")
-        .remedy("if you need its audit records, save them before its nodes are removed: `keymesh audit --json --tenant TENANT`"),
+        .remedy("if you need its audit records, save them before its nodes are removed: `keymesh audit --format jsonl --tenant TENANT`"),
     Condition::new(NO_ROOT, Info, Check::Tenant(tenant::no_root))
         .says("it has no root key yet, and so no keys")
         .remedy("`keymesh root create --tenant TENANT`; `keymesh root status --tenant TENANT` shows the progress"),

@@ -64,7 +64,7 @@ impl Releases {
         match self {
             Self::Work => "get their keys".to_owned(),
             Self::NoRoot => "get no keys yet, because there is no root key".to_owned(),
-            Self::Retired => "get no keys, because no tenant is left that is not retired".to_owned(),
+            Self::Retired => "get no keys, because all tenants are retired".to_owned(),
             Self::Unknown => "may get no keys; this could not be checked".to_owned(),
             Self::Part => "get only some of their keys".to_owned(),
             Self::UntilLeasesEnd(rest) => {

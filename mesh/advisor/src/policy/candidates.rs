@@ -41,11 +41,11 @@ type ByResource = BTreeMap<Option<String>, Rc<Reach>>;
 #[derive(Debug)]
 pub struct Candidates(Vec<Rc<Reach>>);
 
-/// The machines for which a condition can be true, apart from those that hold the key.
+/// The machines for which a condition can be true, in addition to the key's owner and borrowers.
 #[derive(Debug, Clone)]
 enum Reach {
     All,
-    /// Those with one of these values, by the fact's place in [`FACTS`].
+    /// Machines that have one of these values. The keys are indexes into [`FACTS`].
     With(BTreeMap<usize, BTreeSet<String>>),
 }
 

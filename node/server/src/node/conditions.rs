@@ -17,7 +17,8 @@ use crate::clock;
 pub fn present(node: &Node, view: &View) -> Vec<PublicCondition> {
     let around = surroundings(node, view);
     // No restore places a retired tenant on the new nodes, which still have to say that it needs none.
-    let ended = view.tenants.values().map(|held| held.tenant()).filter(|tenant| tenant.has_ended());
+    let ended =
+        view.tenants.keys().filter_map(|id| Some(view.tenant(id)?.tenant())).filter(|tenant| tenant.has_ended());
     let tenants = served_tenants(view).filter(|tenant| !tenant.has_ended()).chain(ended);
     let mut found: Vec<Finding> = tenants.flat_map(|tenant| conditions::of_releases(tenant, &around)).collect();
     let of_node = conditions::of_node(&NodeFacts { not_serving: node.not_serving_reason(), ..NodeFacts::default() });

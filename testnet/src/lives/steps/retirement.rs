@@ -1,4 +1,4 @@
-//! A short-lived tenant gets a key, and is retired. The rest of the life goes on around it.
+//! A short-lived tenant gets a key, and is retired. It stays in the mesh during all later steps.
 
 use serde_json::Value;
 
@@ -42,7 +42,7 @@ fn retire(life: &mut Life) -> Result<(), Fault> {
     Check::Effect.require(!waits(&repeated.value), "a repeated retirement waits for endorsements")?;
     life.soon(|| shows(life, admin, &in_tenant("status"), "retired-tenant"))?;
     is_refused(life, &in_tenant("key create lab/disks/two"), "is retired")?;
-    // `status` says nothing about the erasures of a retired tenant, so this waits for the block that announces that of its root.
+    // `status` omits the erasures of a retired tenant, so wait for the block that announces the root's erasure.
     let block = |life: &Life| look(life, admin, &format!("tenant show {name}")).map(|tenant| tenant["block"].as_u64());
     let before = block(life)?;
     time::pass(life, 2)?;
