@@ -57,11 +57,9 @@ const COMMANDS: &[&str] = &[
     "report destroyed",
     "report access KEY",
     "report access KEY --until 1s",
-    "who",
-    "report all",
-    "report usage",
-    "audit --format jsonl",
 ];
+/// The commands that read every audit record. In a large tenant, each takes minutes.
+const LONG_COMMANDS: &[&str] = &["who", "report all", "report usage", "audit --format jsonl"];
 const PAGES: [&str; 10] =
     ["/", "/nodes", "/machines", "/fleets", "/releases", "/pending", "/keys", "/clients", "/rights", "/tenants"];
 /// Number of requests with each protocol of the gateway.
@@ -89,23 +87,34 @@ pub struct Timed {
     pub failure: Option<String>,
 }
 
-/// Builds and measures a tenant with each number of machines. With `keep`, their files stay.
+/// The options of a run.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Options {
+    /// Keep the files of each mesh, for profiles
+    #[arg(long)]
+    keep: bool,
+    /// Leave out the commands that read every audit record
+    #[arg(long)]
+    short: bool,
+}
+
+/// Builds and measures a tenant with each number of machines.
 ///
 /// # Errors
 /// [`BenchError`].
-pub fn measure(programs: Option<&Path>, sizes: &[usize], keep: bool) -> Result<HistoryFigures, BenchError> {
+pub fn measure(programs: Option<&Path>, sizes: &[usize], options: Options) -> Result<HistoryFigures, BenchError> {
     packages::ensure("time", "time")?;
     packages::ensure("curl", "curl")?;
     let of_size = |machines: &usize| {
         let mut mesh = ReadyMesh::found_small(programs.map_or_else(Binaries::build, Binaries::in_folder)?)?;
-        if keep {
+        if options.keep {
             mesh.net.keep_folder();
             eprintln!("the mesh is in {}", mesh.net.dir.display());
         }
         mesh.set_defaults()?;
         let proposals = tenant::grow(&mesh, *machines)?;
         let mut run = Run { mesh: &mesh, times: Vec::new() };
-        run.all(&proposals)?;
+        run.all(&proposals, options)?;
         Ok(TenantTimes { machines: *machines, times: run.times })
     };
     Ok(HistoryFigures { tenants: sizes.iter().map(of_size).collect::<Result<_, BenchError>>()? })
@@ -117,7 +126,7 @@ struct Run<'m> {
 }
 
 impl Run<'_> {
-    fn all(&mut self, proposals: &[String]) -> Result<(), BenchError> {
+    fn all(&mut self, proposals: &[String], options: Options) -> Result<(), BenchError> {
         let net = &self.mesh.net;
         // The first start, and a first query of each log, compute indexes that a running node has.
         self.start(&net.all())?;
@@ -134,7 +143,7 @@ impl Run<'_> {
         self.note("a node's start, until it releases a key", took, None, None);
         net.wait_equal(&net.all(), TIMEOUT)?;
 
-        for line in COMMANDS {
+        for line in COMMANDS.iter().chain(if options.short { &[] } else { LONG_COMMANDS }) {
             self.command(line, &line.replace("MACHINE", &machine(0)).replace("KEY", &key(0)))?;
         }
         self.pages()?;

@@ -129,9 +129,8 @@ enum Command {
         /// Measure tenants with this many machines; each has 200 audit records on each of three nodes
         #[arg(long, num_args = 1.., default_values_t = [1000, 10_000], value_parser = RangedU64ValueParser::<usize>::new().range(100..))]
         machines: Vec<usize>,
-        /// Keep the files of each mesh, for profiles
-        #[arg(long)]
-        keep: bool,
+        #[command(flatten)]
+        options: history::Options,
     },
     /// Measure the cost of many tenants on the same nodes
     Tenants {
@@ -358,7 +357,7 @@ fn run(cli: Cli) -> Result<(), BenchError> {
             let Prepared { mesh, tenant, keys, .. } = Prepared::on(five()?)?;
             show(&commands::measure(&mesh, &tenant, &keys, statements)?, json)
         }
-        Command::History { machines, keep } => show(&history::measure(programs, &machines, keep)?, json),
+        Command::History { machines, options } => show(&history::measure(programs, &machines, options)?, json),
         Command::Tenants { tenants } => show(&tenants::measure(&five()?, tenants)?, json),
         Command::Enrol { agents } => {
             let Prepared { mesh, tenant, .. } = Prepared::on(five()?)?;

@@ -1,6 +1,7 @@
 //! Gets the keys for open prompts.
 //!
 //! - Keys of leased keyrings that are needed together are requested in one session, and quorum keys at the same time.
+//! - Later requests of one attempt reuse the connections of earlier ones, and avoid the nodes that were late.
 //! - A request keeps its id while it waits, so that admins find the same id in the audit log and on the console.
 //! - A token that names another mesh or tenant than the configuration is rejected.
 
@@ -181,13 +182,15 @@ impl Source for Mesh {
             return answers.into_iter().flatten().collect();
         };
         let token = &requests[first].token;
-        let identity = match key.for_requests(&self.pool(&config, &path, token), token.tenant) {
-            Ok(identity) => identity,
+        let pool = self.pool(&config, &path, token);
+        let first = match key.for_requests(&pool, token.tenant) {
+            Ok(identity) => Agent::new(pool, identity),
             Err(error) => {
                 let delay = Delay::from(error);
                 return self.adapt_attempt(requests.iter().map(|_| Err(delay.clone())).collect());
             }
         };
+        let agent_for = |pool: NodePool| Agent::new(pool, first.identity().clone()).with_contacts_of(&first);
         // A receipt does not change until its key is released.
         self.receipts.retain(|id, _| requests.iter().any(|request| request.id == *id));
         self.distrusted.retain(|id, _| requests.iter().any(|request| request.id == *id));
@@ -199,7 +202,7 @@ impl Source for Mesh {
         let receipts: Vec<Receipt> = requests.iter().map(receipt).collect();
         let is_blind = |place: &usize| answers[*place].is_none() && requests[*place].token.class == Class::Quorum;
         for batch in Vec::from_iter((0..requests.len()).filter(is_blind)).chunks(MAX_CONCURRENT) {
-            let agent = |place: usize| Agent::new(self.pool(&config, &path, &requests[place].token), identity.clone());
+            let agent = |place: usize| agent_for(self.pool(&config, &path, &requests[place].token));
             let agents = Vec::from_iter(batch.iter().copied().map(agent));
             let ask = |(place, agent): (&usize, Agent)| (*place, quorum(&agent, &requests[*place], &receipts[*place]));
             for (place, answer) in System::shared().map_all(batch.iter().zip(agents), ask) {
@@ -208,7 +211,7 @@ impl Source for Mesh {
         }
         while let Some(first) = answers.iter().position(Option::is_none) {
             let token = &requests[first].token;
-            let agent = Agent::new(self.pool(&config, &path, token), identity.clone());
+            let agent = agent_for(self.pool(&config, &path, token));
             let except = self.distrusted.get(&requests[first].id).copied();
             let is_alike = |Request { token: other, id, .. }: &Request| {
                 (other.class, other.mesh, other.tenant) == (Class::Leased, token.mesh, token.tenant)

@@ -58,8 +58,9 @@ pub(super) fn key(keyring: usize) -> String {
 pub(super) fn grow(mesh: &ReadyMesh, machines: usize) -> Result<Vec<String>, BenchError> {
     let net = &mesh.net;
     let keys = add_keyrings(mesh, machines.div_ceil(PER_KEYRING))?;
-    let agents = enrol_all(mesh, machines)?;
+    // Each proposer reads the whole document, which is still small now.
     let proposals = (0..machines / PER_PROPOSAL).map(|number| propose(mesh, number)).collect::<Result<_, _>>()?;
+    let agents = enrol_all(mesh, machines)?;
     mesh.instance.get(net, &net.all(), &mesh.quorum.to_string(), "quorum", 60)?.done()?;
     net.wait_equal(&net.all(), TIMEOUT)?;
     let ids = net.all().into_iter().map(|node| Ok(net.status(node)?.node)).collect::<Result<Vec<_>, BenchError>>()?;

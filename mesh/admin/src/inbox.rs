@@ -31,7 +31,7 @@ use crate::session::places::{Place, Places};
 use crate::text::Render;
 use crate::text::format::{count, list_words, printable};
 use crate::text::ids::short;
-use crate::text::names::key_path;
+use crate::text::names::{Names, key_path};
 use crate::text::view::View;
 use crate::text::words::machine;
 use crate::{approval, disk, proposal};
@@ -115,6 +115,23 @@ pub struct Proposal {
     /// The names of the persons, fleets and places that the steps of a change are about.
     #[serde(skip)]
     step_names: Vec<String>,
+    /// True if it has no details, because its document was not read.
+    #[serde(skip)]
+    is_outline: bool,
+}
+
+/// What an inbox has of each proposal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Sentence,
+    Details,
+    Effects,
+}
+
+/// A proposal's statement, with the steps if it is a change.
+struct Decisions<'d> {
+    body: Option<&'d Body>,
+    steps: Vec<&'d Body>,
 }
 
 #[derive(Debug, Serialize)]
@@ -171,23 +188,32 @@ impl Inbox {
     /// # Errors
     /// If they show nothing.
     pub fn read(env: &Env) -> Result<Self, AdminError> {
-        Self::read_with(env, GatheredDetails::for_list)
+        Self::read_with(env, Depth::Details)
     }
 
-    /// Like [`Inbox::read`], for printing. Only the JSON has the effects of proposals.
+    /// Like [`Inbox::read`], but faster in large tenants, because proposals can [lack their details](Change::is_outline).
+    ///
+    /// # Errors
+    /// As [`Inbox::read`].
+    pub fn outline(env: &Env) -> Result<Self, AdminError> {
+        Self::read_with(env, Depth::Sentence)
+    }
+
+    /// Like [`Inbox::outline`], for printing. Only the JSON has the effects of proposals.
     ///
     /// # Errors
     /// As [`Inbox::read`].
     pub fn list(env: &Env) -> Result<Self, AdminError> {
-        Self::read_with(env, if env.is_json() { GatheredDetails::among } else { GatheredDetails::for_list })
+        Self::read_with(env, if env.is_json() { Depth::Effects } else { Depth::Sentence })
     }
 
-    fn read_with(env: &Env, gather: Gather) -> Result<Self, AdminError> {
+    fn read_with(env: &Env, depth: Depth) -> Result<Self, AdminError> {
+        let gather = if depth == Depth::Effects { GatheredDetails::among } else { GatheredDetails::for_list };
         let (me, mut inbox) = (env.signer()?.principal(), Self::default());
         let machines = partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me));
         let mut tenants: BTreeMap<DocumentId, Self> = BTreeMap::new();
         let places = Places::read_unless(env, |tenant: &TenantId| {
-            let read = excerpts::attempt(env, Some(&tenant.to_string()), |part| Self::of_part(env, part, &me));
+            let read = excerpts::attempt(env, Some(&tenant.to_string()), |part| Self::of_part(env, part, &me, depth));
             let Some(Ok(read)) = read else { return false };
             tenants.insert((*tenant).into(), read);
             true
@@ -251,7 +277,8 @@ impl Inbox {
             let chosen = place.listed().filter(|one| one.id() == listed.statement);
             Some(proposal::among(place, chosen, (places.mesh(), now), GatheredDetails::among).pop()?.1)
         };
-        // A tenant is read in part only if none of its proposals has effects.
+        assert!(!change.is_outline(), "the caller has read the details");
+        // Otherwise, a tenant is read in part only if none of its proposals has effects.
         change.proposals().iter().map(|one| in_document(&one.pending).unwrap_or_else(|| one.pending.clone())).collect()
     }
 
@@ -308,14 +335,9 @@ impl Inbox {
     fn of_place(place: &Place, at: (&MeshState, WallTime), me: &PrincipalId, gather: Gather) -> Self {
         let (mut inbox, tenant) = (Self::default(), place.document().tenant());
         for (waiting, described) in proposal::among(place, place.listed(), at, gather) {
-            let body = waiting.statement.body();
             let steps = if waiting.support.is_change() { waiting.decisions() } else { Vec::new() };
-            let name_of = |body: &Body| name_in(body, tenant, &place.names);
-            let name = body.and_then(name_of).or_else(|| change::name_of_steps(&steps, name_of));
-            let machine = body.zip(tenant).and_then(|(body, tenant)| machine_in(body, tenant));
-            let added = inbox.add(described, (body, name, machine), place.admins(), me);
-            added.machines.extend(steps.iter().filter_map(|step| machine_in(step, tenant?)));
-            added.step_names = steps.into_iter().filter_map(name_of).collect();
+            let decisions = Decisions { body: waiting.statement.body(), steps };
+            inbox.add(described, decisions, (tenant.map(|whole| whole as _), &place.names), place.admins(), me);
         }
         let operators = at.0.restored.iter().flat_map(|restored| restored.unconfirmed()).map(|(_, name)| name.clone());
         let awaited = tenant.map_or_else(|| operators.collect(), TenantState::awaited_denials);
@@ -328,14 +350,18 @@ impl Inbox {
     }
 
     /// Returns what waits for the admins of a tenant, from its excerpts.
-    fn of_part(env: &Env, mut part: PartialTenant, me: &PrincipalId) -> Result<Self, AdminError> {
+    fn of_part(env: &Env, mut part: PartialTenant, me: &PrincipalId, depth: Depth) -> Result<Self, AdminError> {
         let (mut inbox, undecided) = (Self::default(), part.undecided()?);
         let names = undecided.with_former(principal_names(env, part.tenant()));
         for waiting in &undecided.proposals {
-            let (pending, body) = (proposal::in_part(env, &mut part, waiting, &names)?, waiting.statement.body());
-            let name = body.and_then(|body| name_in(body, Some(part.tenant().assume_loaded()), &names));
-            let machine = body.and_then(|body| machine_in(body, part.tenant()));
-            inbox.add(pending, (body, name, machine), part.tenant().admins(), me);
+            let (pending, is_outline) = match proposal::in_part(env, &mut part, waiting, &names)? {
+                Some(described) => (described, false),
+                None if depth == Depth::Sentence => (proposal::outline(part.tenant(), waiting, &names)?, true),
+                None => return Err(excerpts::insufficient()),
+            };
+            let steps = waiting.decisions.iter().flatten().filter(|_| waiting.pending.is_change()).collect();
+            let (decisions, tenant) = (Decisions { body: waiting.statement.body(), steps }, part.tenant());
+            inbox.add(pending, decisions, (Some(tenant), &names), tenant.admins(), me).is_outline = is_outline;
         }
         inbox.restores.extend(WaitingRestore::of(Some(part.tenant()), undecided.awaited_admins));
         inbox.deleted = WaitingDeletions::of(part.tenant(), undecided.deleted);
@@ -347,13 +373,16 @@ impl Inbox {
     fn add(
         &mut self,
         pending: PendingProposal,
-        (body, name, machine): (Option<&Body>, Option<String>, Option<String>),
+        Decisions { body, steps }: Decisions<'_>,
+        (tenant, names): (Option<&PartialState>, &Names),
         admins: &BTreeMap<PrincipalId, Admin>,
         me: &PrincipalId,
     ) -> &mut Proposal {
         let may_endorse =
             admins.get(me).is_some_and(|admin| !admin.suspended || matches!(body, Some(Body::RemoveAdmin(_))));
         let is_mine = may_endorse && !pending.persons.contains(me);
+        let name_of = |body: &Body| name_in(body, tenant.map(PartialState::assume_loaded), names);
+        let name = body.and_then(name_of).or_else(|| change::name_of_steps(&steps, name_of));
         let name = name.unwrap_or_else(|| pending.kind.to_owned());
         let is_about_person = body.is_some_and(change::is_about_person);
         let proposal = Proposal {
@@ -361,10 +390,11 @@ impl Inbox {
             pending,
             name,
             is_about_person,
-            machines: machine.into_iter().collect(),
+            machines: body.iter().chain(&steps).filter_map(|body| machine_in(body, tenant?)).collect(),
             disks: Vec::new(),
             topic: change::Topic::of(body),
-            step_names: Vec::new(),
+            step_names: steps.into_iter().filter_map(name_of).collect(),
+            is_outline: false,
         };
         let list = match is_mine {
             _ if proposal.pending.missing_endorsements == 0 => &mut self.agreed,

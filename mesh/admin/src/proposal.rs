@@ -15,18 +15,19 @@ mod assessment_tests;
 pub mod closed;
 mod endorse;
 #[cfg(test)]
-mod rival_tests;
+pub(crate) mod rival_tests;
 mod withdraw;
 
 use std::collections::BTreeMap;
 
+use keymesh_advisor::assessment::Case;
 use keymesh_advisor::effects::Warning;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::permits;
 use keymesh_advisor::policy::permits::{Permit, sharing_fleet};
 use keymesh_advisor::proposal::fate::{Fates, Outdated};
 use keymesh_advisor::proposal::list::Proposal;
-use keymesh_advisor::proposal::summary::{describe, describe_body, in_words};
+use keymesh_advisor::proposal::summary::{describe, describe_body, in_words, of_change};
 use keymesh_advisor::proposal::{Details, GatheredDetails, details_in_overview};
 use keymesh_advisor::situation::Basis;
 use keymesh_mesh::state::document::Pending;
@@ -113,17 +114,14 @@ pub(crate) fn among<'p>(
     proposals.map(described).collect()
 }
 
-/// Describes a proposal of a tenant that was read in part.
-///
-/// # Errors
-/// [`excerpts::insufficient`] for kinds that need the whole document.
+/// Describes a proposal of a tenant that was read in part. Returns `None` if its details need the whole document.
 pub(crate) fn in_part(
     env: &Env,
     part: &mut PartialTenant,
     VerifiedProposal { statement, pending, order, .. }: &VerifiedProposal,
     names: &Names,
-) -> Result<PendingProposal, AdminError> {
-    let body = statement.body().ok_or_else(excerpts::insufficient)?;
+) -> Result<Option<PendingProposal>, AdminError> {
+    let Some(body) = statement.body() else { return Ok(None) };
     if let Body::SetKeyState(change) = body {
         part.load_ids(&[change.key].into())?;
     }
@@ -131,8 +129,9 @@ pub(crate) fn in_part(
         part.load_ids(&[permit.key].into())?;
     }
     let (tenant, mesh) = (part.tenant(), env.mesh_document()?.mesh());
-    let details = details_in_overview((statement, order), tenant.assume_loaded(), mesh, names)
-        .ok_or_else(excerpts::insufficient)?;
+    let Some(details) = details_in_overview((statement, order), tenant.assume_loaded(), mesh, names) else {
+        return Ok(None);
+    };
     let content = Content {
         document: tenant.id().into(),
         place: name_of_tenant(tenant),
@@ -142,6 +141,42 @@ pub(crate) fn in_part(
         time: Some(statement.time()),
         details: with_source(details, Some(body)),
     };
+    Ok(Some(content.with_support(pending, tenant.admins(), names)))
+}
+
+/// Describes a proposal of a tenant that was read in part for a list: with its sentence, but without details.
+///
+/// # Errors
+/// [`excerpts::insufficient`] if that sentence needs the whole document.
+pub(crate) fn outline(
+    tenant: &PartialState,
+    VerifiedProposal { statement, pending, decisions, abandoned_by, .. }: &VerifiedProposal,
+    names: &Names,
+) -> Result<PendingProposal, AdminError> {
+    let is_outlined = |decision: &Body| {
+        matches!(
+            decision,
+            Body::SetPolicy(_)
+                | Body::SetQuota(_)
+                | Body::AssignRoles(_)
+                | Body::RevokeGrant(_)
+                | Body::TrustEvidence(_)
+        )
+    };
+    let decisions = decisions.as_ref().filter(|all| all.iter().all(is_outlined)).ok_or_else(excerpts::insufficient)?;
+    let (body, state) = (statement.body().ok_or_else(excerpts::insufficient)?, Some(tenant.assume_loaded()));
+    let (what, words) = if pending.is_change() {
+        let words = of_change(&Vec::from_iter(decisions), |step| in_words(step, state, None, names));
+        (words.clone(), words)
+    } else {
+        (describe_body(body, state, None, names), action(body, state, None, names))
+    };
+    let abandoned = (!abandoned_by.is_empty()).then(|| Warning::Abandoned { by: names.sorted(abandoned_by) });
+    let mut details = Details::default();
+    details.warnings.extend(abandoned);
+    details.warnings.extend(Case::in_part(tenant, decisions.clone()).assess(WallTime(0)).warnings);
+    let (document, place, time) = (tenant.id().into(), name_of_tenant(tenant), Some(statement.time()));
+    let content = Content { document, place, what, words, body: Some(body), time, details };
     Ok(content.with_support(pending, tenant.admins(), names))
 }
 

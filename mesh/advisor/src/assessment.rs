@@ -81,10 +81,10 @@ impl Case {
         case
     }
 
-    /// Prepares a decision in a tenant that was read in part.
-    pub fn in_part(tenant: &PartialState, decision: &Body) -> Self {
+    /// Prepares decisions in a tenant that was read in part.
+    pub fn in_part(tenant: &PartialState, decisions: Vec<Body>) -> Self {
         let state = Arc::new(DocumentState::Tenant(tenant.assume_loaded().clone()));
-        Self { decisions: vec![decision.clone()], state, of_history: Vec::new(), preview: None, views: Arc::default() }
+        Self { decisions, state, of_history: Vec::new(), preview: None, views: Arc::default() }
     }
 
     fn new(fates: &Fates<'_>, decisions: &[&Body], names: &Names) -> Self {

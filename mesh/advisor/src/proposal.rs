@@ -210,7 +210,7 @@ pub fn details_in_overview(
     names: &Names,
 ) -> Option<Details> {
     let body = proposal.body().filter(|body| follows_from_overview(body) && follows_from_part(body, tenant))?;
-    let mut details = Details { case: Some(Case::in_part(tenant, body)), ..Details::default() };
+    let mut details = Details { case: Some(Case::in_part(tenant, vec![body.clone()])), ..Details::default() };
     details.of_tenant(Past { document: None, order }, &proposal.id(), body, tenant, Some(mesh), names);
     Some(GatheredDetails(details).finish())
 }

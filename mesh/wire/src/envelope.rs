@@ -112,8 +112,8 @@ impl<T: Signable> Verified<T> {
     /// Reads an envelope from this node's own store **without checking its signature**, which would take longer than
     /// everything else that happens during a start.
     ///
-    /// Use it only for bytes that this node received through [`Verified::from_bytes`] or [`Verified::sign`] and has
-    /// stored with a checksum since. All input from peers, users and files must go through [`Verified::from_bytes`].
+    /// Use it only for bytes that this program received through [`Verified::from_bytes`] or [`Verified::sign`], and whose
+    /// checksum it has kept since. All other input from peers, users and files must go through [`Verified::from_bytes`].
     /// The digest is computed from the payload as it is read, as in the other constructors.
     ///
     /// # Errors

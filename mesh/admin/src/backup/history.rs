@@ -73,7 +73,6 @@ impl History {
         };
         let checked: Vec<Option<CheckedStatement>> =
             folding::verify(&envelopes.iter().map(Vec::as_slice).collect::<Vec<_>>())
-                .into_iter()
                 .map(|checked| checked.ok().filter(|statement| !is_ignored_restore(statement)))
                 .collect();
         drop(envelopes);

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use keymesh_advisor::fleets::root_kind;
 use keymesh_wire::body::{Body, EvidenceKind, FleetCloud, Issuer, Target};
 
-use super::Proposal;
+use super::{Inbox, Proposal};
+use crate::error::{AdminError, ErrorKind};
 use crate::report::pending::PendingProposal;
 use crate::text::format::{count, list_words, printable};
 
@@ -112,6 +113,24 @@ impl<'i> Change<'i> {
         &self.0
     }
 
+    /// Returns true if it lacks details. Before a user decides, find it [again](Change::within) in [`Inbox::read`].
+    pub fn is_outline(&self) -> bool {
+        self.0.iter().any(|one| one.is_outline)
+    }
+
+    /// Returns the same change in a later inbox.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotPending`] if it is not there.
+    pub fn within<'l>(&self, later: &'l Inbox) -> Result<Change<'l>, AdminError> {
+        let id = self.0[0].pending.statement;
+        let is_same = |other: &Change<'_>| other.0.iter().any(|one| one.pending.statement == id);
+        later.changes().into_iter().find(is_same).ok_or_else(|| {
+            let gone = AdminError::new(ErrorKind::NotPending, format!("{id} is no longer in what waits for you"));
+            later.unread.iter().fold(gone.hint("see `keymesh inbox`"), AdminError::hint)
+        })
+    }
+
     /// Returns the words that a user types to confirm it: the names of all fleets and persons whose rights change, or else that of
     /// its first proposal.
     pub fn name(&self) -> String {
@@ -122,7 +141,7 @@ impl<'i> Change<'i> {
         if names.is_empty() { self.0[0].name.clone() } else { names.join(" ") }
     }
 
-    /// Describes it in a sentence, above the complete ids and differences of its [assessed](super::Inbox::assess) proposals.
+    /// Describes it in a sentence, above the complete ids and differences of its [assessed](Inbox::assess) proposals.
     pub fn describe(&self, assessed: &[PendingProposal]) -> String {
         let details = assessed.iter().map(PendingProposal::describe);
         [self.sentence()].into_iter().chain(details).chain(self.disks().cloned()).collect::<Vec<_>>().join("\n\n")
@@ -178,20 +197,22 @@ fn list_clauses(clauses: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use keymesh_snapshots::assert_snapshot;
-    use keymesh_wire::body::{EvidenceRoot, NewPolicy, NewRoles, Quota, Role, Scope};
+    use keymesh_wire::body::{EvidenceRoot, NewPolicy, NewRoles, Quota, Role, Scope, Step};
     use keymesh_wire::time::WallTime;
 
-    use super::super::Inbox;
     use super::super::approve::{Choice, named};
     use super::*;
     use crate::fleet::test_fleet::{issuer, web};
-    use crate::session::connect::FetchedDocument;
+    use crate::proposal::{outline, rival_tests};
+    use crate::session::connect::{FetchedDocument, FetchedTenant};
+    use crate::session::partial_tenant::PartialTenant;
     use crate::session::places::{Place, Places};
     use crate::session::subject::Spelling;
     use crate::testing::document::{TestDocument, key_of, person};
     use crate::text::names::Names;
     use keymesh_advisor::policy::permits::Permit;
     use keymesh_advisor::proposal::GatheredDetails;
+    use keymesh_advisor::proposal::list::abandonment;
 
     fn inbox_of_bob(tenant: TestDocument, mesh: &TestDocument) -> Inbox {
         let names = Names::of_admins(&tenant.state().admins);
@@ -221,6 +242,31 @@ mod tests {
         let change = inbox.changes().remove(0);
         assert!(!change.proposals()[0].pending.details.contains_key("effects"));
         assert!(change.describe(&inbox.assess(&change, WallTime(0))).contains("effects:"));
+    }
+
+    #[test]
+    fn an_outline_has_the_sentence_that_the_whole_document_gives() {
+        let (mesh, mut tenant) = (TestDocument::mesh(), rival_tests::tenant());
+        let keyring = tenant.keyring();
+        let key = tenant.key("ann", keyring, "db-1");
+        rival_tests::decide(&mut tenant, &rival_tests::policy("permit"));
+        let text = Permit { key, instance: "join:db-1".into(), launcher: "ann".into() }.text();
+        let bypass = Body::SetPolicy(NewPolicy { scope: Scope::Keyring(keyring), text });
+        let quota = Body::SetQuota(Quota { scope: Scope::Tenant, keys: Some(9) });
+        let abandoned = rival_tests::change(&mut tenant, vec![bypass, quota]);
+        let block = tenant.document.blocks().last().expect("a block").proposal;
+        let parents = [tenant.heads(), vec![block]].concat();
+        tenant.sign_after("ann", &parents, &Body::Step(Step::new(block, abandonment(&abandoned))));
+        tenant.sign("ann", &rival_tests::policy("forbid"));
+
+        let names = Names::of_admins(&tenant.state().admins);
+        let held = FetchedDocument::unread(tenant.document.clone());
+        let mut part = PartialTenant::of_document(FetchedTenant { held, doors: Vec::new() });
+        let waiting = part.undecided().expect("the proposals").proposals;
+        let outlines = waiting.iter().map(|one| outline(part.tenant(), one, &names).expect("an outline").words);
+        let whole = Vec::from_iter(inbox_of_bob(tenant, &mesh).proposals.into_iter().map(|one| one.pending.words));
+        assert_eq!(Vec::from_iter(outlines), whole);
+        assert!(whole.iter().any(|words| words.contains("WITHOUT") && words.contains("LATER FILE")), "{whole:?}");
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub fn read(env: &Env, machine: Option<&str>, key: Option<&str>) -> Result<WhyRe
         let service = Service::new(env, mesh, &nodes, part.tenant().id());
         let undecided = part.undecided()?;
         let report = report(env, &mut part, &undecided, &service, machine, key)?;
-        // A waiting step may end the refusal. Steps need the whole document, so they are read only then.
+        // A waiting step may end the refusal. Large changes need the whole document, so they are read only then.
         if report.is_bad() {
             undecided.with_steps()?;
         }

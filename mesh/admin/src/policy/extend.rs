@@ -24,8 +24,12 @@ pub(crate) const AFTER_THE_BLOCK: &str = "see `keymesh status`, and repeat this 
 /// If the policy is full, is in another conflict, or would replace a proposal; [`excerpts::insufficient`].
 pub(crate) fn with_permits(part: &mut PartialTenant, scope: Scope, lines: &[String]) -> Result<NewPolicy, AdminError> {
     // Teams see no proposals.
-    let undecided = part.shows_everything().then(|| part.undecided()?.with_steps()).transpose()?;
-    if undecided.is_some() {
+    let undecided = part.shows_everything().then(|| part.undecided()).transpose()?;
+    if let Some(undecided) = &undecided {
+        // The policy may equal a waiting change, which the command then has to find in the document.
+        if undecided.proposals.iter().any(|one| one.pending.is_change()) {
+            excerpts::whole(part.tenant())?;
+        }
         // This marks the policies that wait for a block. In the other order, a block between both reads would hide a policy.
         part.policies()?;
     }

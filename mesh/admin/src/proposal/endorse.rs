@@ -274,7 +274,8 @@ fn endorse_routine(
                     && one.order.later.is_empty()
             };
             let proposal = undecided.lacking().find(|one| one.pending.statement == *id).filter(is_routine);
-            shown.push(in_part(env, &mut part, proposal.ok_or_else(excerpts::insufficient)?, &names)?);
+            let described = in_part(env, &mut part, proposal.ok_or_else(excerpts::insufficient)?, &names)?;
+            shown.push(described.ok_or_else(excerpts::insufficient)?);
         }
         part.fix_parents(&me)?;
         let (mut changes, mut mine) = (ChangeSet::on_part(env, part)?, Vec::new());

@@ -12,7 +12,7 @@ use crate::session::equal_proposal;
 use crate::testing::document::{TestDocument, person};
 use crate::text::names::Names;
 
-pub(super) fn tenant() -> TestDocument {
+pub(crate) fn tenant() -> TestDocument {
     let mut tenant = TestDocument::tenant(2);
     let adoption = tenant.sign("ann", &Body::AdoptLevel(keymesh_wire::suite::LEVEL));
     complete(&mut tenant, adoption);
@@ -26,13 +26,13 @@ fn complete(tenant: &mut TestDocument, proposal: StatementId) {
     assert!(tenant.document.is_in_effect(&proposal));
 }
 
-pub(super) fn decide(tenant: &mut TestDocument, body: &Body) {
+pub(crate) fn decide(tenant: &mut TestDocument, body: &Body) {
     let proposal = tenant.sign("ann", body);
     complete(tenant, proposal);
 }
 
 /// Lets Ann propose a change.
-pub(super) fn change(tenant: &mut TestDocument, mut steps: Vec<Body>) -> StatementId {
+pub(crate) fn change(tenant: &mut TestDocument, mut steps: Vec<Body>) -> StatementId {
     steps.sort_by_key(Body::step_target);
     let mut last = tenant.document.blocks().last().expect("a block").proposal;
     let mut parents = [tenant.heads(), vec![last]].concat();
@@ -43,7 +43,7 @@ pub(super) fn change(tenant: &mut TestDocument, mut steps: Vec<Body>) -> Stateme
     tenant.sign_after("ann", &parents, &Body::ProposeChange(ChangeProposal::new(last, None)))
 }
 
-pub(super) fn policy(effect: &str) -> Body {
+pub(crate) fn policy(effect: &str) -> Body {
     Body::SetPolicy(NewPolicy { scope: Scope::Tenant, text: format!("{effect} (principal, action, resource);") })
 }
 

@@ -35,7 +35,7 @@ use keymesh_wire::statement::CheckedStatement;
 use keymesh_wire::time::{Millis, WallTime};
 
 use super::env::{Door, Env};
-use super::folding::{InvalidAnswer, fold, merge};
+use super::folding::{Answers, fold};
 use super::vouching::nodes_to_vouch;
 use super::{batches, known_admins, tenant_lookup};
 use crate::error::{AdminError, ErrorKind, without_address};
@@ -331,28 +331,34 @@ impl<'e> Reader<'e> {
                 Err(error) => errors.push(error),
             }
         }
-        while !from.is_empty() {
-            let InvalidAnswer { index, what } = match merge(document, &answers, &self.nodes()) {
-                Ok(merged) => {
-                    let shown = from.iter().map(|door| door.address).zip(merged.returned).collect();
-                    return Ok(FetchedDocument {
-                        document: merged.document,
-                        doors: from,
-                        failed: errors.into(),
-                        shown,
-                    });
+        let mut verified = Answers::verify(document, &answers, &self.env.valid_envelopes);
+        drop(answers);
+        let invalid = |what: &str| format!("returned an invalid copy of {document}: {what}");
+        let failure = |address: SocketAddr, what: &str| {
+            AdminError::new(ErrorKind::FalseDocument, format!("{address} {}", invalid(what)))
+                .hint("use another node (--node IP:PORT)")
+        };
+        let (mut doors, mut shown, count) = (Vec::new(), BTreeMap::new(), from.len());
+        for (index, door) in from.into_iter().enumerate() {
+            match verified.accept(index) {
+                Ok(ids) => {
+                    shown.insert(door.address, ids);
+                    doors.push(door);
                 }
-                Err(invalid) => invalid,
-            };
-            let (Door { address, name, .. }, _) = (from.remove(index), answers.remove(index));
-            let what = format!("returned an invalid copy of {document}: {what}");
-            if from.is_empty() || mutant::is(Mutant::InvalidDocumentEnds) {
-                let error = AdminError::new(ErrorKind::FalseDocument, format!("{address} {what}"));
-                return Err(error.hint("use another node (--node IP:PORT)"));
+                Err(what) if (doors.is_empty() && index + 1 == count) || mutant::is(Mutant::InvalidDocumentEnds) => {
+                    return Err(failure(door.address, &what));
+                }
+                Err(what) => {
+                    let (Door { address, name, .. }, what) = (door, invalid(&what));
+                    let warning = format!("{name} {what}; continuing without it. Tell an operator");
+                    self.env.warn(WarningKind::FalseDocument, warning);
+                    errors.push(ClientError::Useless { address, what, passing: false });
+                }
             }
-            self.env
-                .warn(WarningKind::FalseDocument, format!("{name} {what}; continuing without it. Tell an operator"));
-            errors.push(ClientError::Useless { address, what, passing: false });
+        }
+        if let Some(first) = doors.first() {
+            let document = verified.fold(&self.nodes()).map_err(|what| failure(first.address, &what))?;
+            return Ok(FetchedDocument { document, doors, failed: errors.into(), shown });
         }
         Err(AdminError::no_node_succeeded(format!("no node showed {what}"), errors))
     }

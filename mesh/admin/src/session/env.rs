@@ -19,6 +19,7 @@ use keymesh_wire::time::{Millis, WallTime};
 use super::address_cache::AddressCache;
 use super::connect::{self, FetchedDocument};
 use super::context::Context;
+use super::folding::ValidEnvelopes;
 use super::known_admins::Doubts;
 use super::signer;
 use crate::error::AdminError;
@@ -94,6 +95,7 @@ pub struct Env {
     /// The envelopes of the keys that this command creates.
     pub authors: Authors,
     pub(super) doubts: Doubts,
+    pub(super) valid_envelopes: ValidEnvelopes,
     /// The context as read at the start, to detect what this command has changed.
     loaded: Context,
     options: Options,
@@ -166,6 +168,7 @@ impl Env {
             addresses: AddressCache::default(),
             authors: Authors::default(),
             doubts: Doubts::default(),
+            valid_envelopes: ValidEnvelopes::default(),
             options,
             silent: Arc::new(Mutex::new(SilentNodes::new(PROBE_PAUSE))),
             warnings: Mutex::default(),

@@ -3,37 +3,41 @@
 //! Guarantees: all signatures are verified. Each answer is a whole document with the requested id, in which no statement lacks a
 //! parent.
 //!
-//! Most of the time is spent on signatures. Statements that several nodes return are therefore verified only once, on all
-//! processors.
+//! Most of the time is spent on signatures. A program therefore verifies each envelope only once, even if several nodes return it or
+//! it reads the document again, and it uses all processors.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::num::NonZero;
 use std::panic::resume_unwind;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use keymesh_mesh::state::Document;
 use keymesh_mesh::state::assembly::{Assembled, assemble_by};
-use keymesh_wire::ids::{DocumentId, NodeId, StatementId};
-use keymesh_wire::statement::CheckedStatement;
+use keymesh_wire::ids::{BlobHash, DocumentId, NodeId, StatementId};
+use keymesh_wire::statement::{CheckedStatement, StatementError};
 
 /// Minimum number of statements for which another thread is worth starting.
 const MIN_PART: usize = 256;
 
-/// A document with the statements of several nodes.
-#[derive(Debug)]
-pub(crate) struct MergedDocument {
-    pub document: Document,
-    /// The statements in each answer.
-    pub returned: Vec<BTreeSet<StatementId>>,
+/// The hashes of the valid envelopes in the last read of each document. Unlike an id, such a hash covers the signature.
+#[derive(Debug, Default)]
+pub(crate) struct ValidEnvelopes(Mutex<BTreeMap<DocumentId, HashSet<BlobHash>>>);
+
+impl ValidEnvelopes {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<DocumentId, HashSet<BlobHash>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-/// An answer that is not a valid, whole document.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct InvalidAnswer {
-    /// Its index among the answers.
-    pub index: usize,
-    /// The problem.
-    pub what: String,
+/// The answers of several nodes, with their signatures verified.
+#[derive(Debug)]
+pub(crate) struct Answers {
+    document: DocumentId,
+    /// Each envelope once.
+    statements: Vec<Result<CheckedStatement, String>>,
+    /// For each answer, the places of its statements in that list.
+    places: Vec<Vec<usize>>,
 }
 
 /// Verifies `statements` and folds them into the document with this id. The statements of `nodes` determine what became
@@ -42,34 +46,47 @@ pub(crate) struct InvalidAnswer {
 /// # Errors
 /// A description of the problem.
 pub fn fold(document: DocumentId, statements: &[Vec<u8>], nodes: &[NodeId]) -> Result<Document, String> {
-    let merged = merge(document, &[statements], nodes).map_err(|invalid| invalid.what)?;
-    Ok(merged.document)
+    let mut answers = Answers::verify(document, &[statements], &ValidEnvelopes::default());
+    answers.accept(0)?;
+    answers.fold(nodes)
 }
 
-/// Like [`fold`], for the answers of several nodes. There must be at least one.
-///
-/// # Errors
-/// The first invalid answer.
-pub fn merge<A: AsRef<[Vec<u8>]>>(
-    document: DocumentId,
-    answers: &[A],
-    nodes: &[NodeId],
-) -> Result<MergedDocument, InvalidAnswer> {
-    let (distinct, answers) = distinct(answers);
-    let verified = verify(&distinct);
-    let mut returned = Vec::new();
-    for (index, places) in answers.iter().enumerate() {
-        let valid = |(number, place): (usize, &usize)| match &verified[*place] {
-            Ok(statement) => Ok(statement),
-            Err(error) => Err(format!("statement {number}: {error}")),
-        };
-        let statements: Result<Vec<&CheckedStatement>, String> = places.iter().enumerate().map(valid).collect();
-        let ids = statements.and_then(|statements| ids_of_whole(document, &statements));
-        returned.push(ids.map_err(|what| InvalidAnswer { index, what })?);
+impl Answers {
+    pub(crate) fn verify<A: AsRef<[Vec<u8>]>>(document: DocumentId, answers: &[A], known: &ValidEnvelopes) -> Self {
+        let (distinct, places) = distinct(answers);
+        let earlier = known.lock().remove(&document).unwrap_or_default();
+        let (statements, hashes): (Vec<_>, Vec<_>) = on_all_processors(&distinct, |bytes| {
+            let hash = BlobHash::of(bytes);
+            let read =
+                if earlier.contains(&hash) { CheckedStatement::from_own_store } else { CheckedStatement::from_history };
+            (read(bytes).map_err(|error| error.to_string()), hash)
+        })
+        .unzip();
+        let valid = hashes.into_iter().zip(&statements).filter_map(|(hash, read)| read.is_ok().then_some(hash));
+        known.lock().insert(document, valid.collect());
+        Self { document, statements, places }
     }
-    match assemble_by(nodes.to_vec(), verified.into_iter().flatten().collect()) {
-        Some(Assembled { document, orphans, .. }) if orphans.is_empty() => Ok(MergedDocument { document, returned }),
-        _ => Err(InvalidAnswer { index: 0, what: "its first statement begins no document".to_owned() }),
+
+    /// Returns the ids in one answer. If that is not a valid, whole document, leaves it out and describes the problem.
+    pub(crate) fn accept(&mut self, answer: usize) -> Result<BTreeSet<StatementId>, String> {
+        let valid = |(number, place): (usize, &usize)| {
+            self.statements[*place].as_ref().map_err(|error| format!("statement {number}: {error}"))
+        };
+        let statements: Result<Vec<&CheckedStatement>, String> =
+            self.places[answer].iter().enumerate().map(valid).collect();
+        let ids = statements.and_then(|statements| ids_of_whole(self.document, &statements));
+        ids.inspect_err(|_| self.places[answer].clear())
+    }
+
+    /// Folds the answers that were not left out. Call [`Answers::accept`] for each one first.
+    pub(crate) fn fold(self, nodes: &[NodeId]) -> Result<Document, String> {
+        let mut is_kept = vec![false; self.statements.len()];
+        self.places.into_iter().flatten().for_each(|place| is_kept[place] = true);
+        let kept = self.statements.into_iter().zip(is_kept).filter_map(|(read, is_kept)| read.ok().filter(|_| is_kept));
+        match assemble_by(nodes.to_vec(), kept.collect()) {
+            Some(Assembled { document, orphans, .. }) if orphans.is_empty() => Ok(document),
+            _ => Err("its first statement begins no document".to_owned()),
+        }
     }
 }
 
@@ -92,20 +109,19 @@ fn distinct<A: AsRef<[Vec<u8>]>>(answers: &[A]) -> (Vec<&[u8]>, Vec<Vec<usize>>)
 }
 
 /// Verifies statements on all processors. Returns the results in the same order.
-pub(crate) fn verify(statements: &[&[u8]]) -> Vec<Result<CheckedStatement, String>> {
+pub(crate) fn verify(statements: &[&[u8]]) -> impl Iterator<Item = Result<CheckedStatement, StatementError>> + use<> {
+    Vec::from_iter(on_all_processors(statements, CheckedStatement::from_history)).into_iter()
+}
+
+fn on_all_processors<T: Send>(envelopes: &[&[u8]], read: impl Fn(&[u8]) -> T + Sync) -> impl Iterator<Item = T> {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    let part = statements.len().div_ceil(threads).max(MIN_PART);
-    let verify = |bytes: &&[u8]| CheckedStatement::from_history(bytes).map_err(|error| error.to_string());
-    thread::scope(|scope| {
-        let parts = statements.chunks(part);
-        let started: Vec<_> =
-            parts.map(|part| scope.spawn(move || part.iter().map(verify).collect::<Vec<_>>())).collect();
-        let results = started.into_iter().flat_map(|part| match part.join() {
-            Ok(results) => results,
-            Err(panic) => resume_unwind(panic),
-        });
-        results.collect()
-    })
+    let parts = envelopes.chunks(envelopes.len().div_ceil(threads).max(MIN_PART));
+    let read_all = |part: &[&[u8]]| Vec::from_iter(part.iter().map(|bytes| read(bytes)));
+    let results = thread::scope(|scope| {
+        let started = Vec::from_iter(parts.map(|part| scope.spawn(|| read_all(part))));
+        Vec::from_iter(started.into_iter().map(|part| part.join().unwrap_or_else(|panic| resume_unwind(panic))))
+    });
+    results.into_iter().flatten()
 }
 
 /// Returns the ids of a node's statements, if they are a whole document.
@@ -187,12 +203,30 @@ mod tests {
         let (document, all) = statements(4);
         let answers = [all[..2].to_vec(), all.clone(), all[..3].to_vec()];
         assert_eq!(distinct(&answers).0, all);
-        let merged = merge(document, &answers, &[]).expect("merges");
-        assert_eq!(merged.document.graph().len(), 4);
-        assert_eq!(merged.returned.iter().map(BTreeSet::len).collect::<Vec<_>>(), [2, 4, 3]);
-        // The others have the missing statement, but this node withheld it.
-        let answers = [all.clone(), vec![all[0].clone(), all[2].clone()]];
-        let invalid = merge(document, &answers, &[]).expect_err("a gap");
-        assert!(invalid.index == 1 && invalid.what.contains("parent"), "{}", invalid.what);
+        let mut answers = Answers::verify(document, &answers, &ValidEnvelopes::default());
+        assert_eq!([0, 1, 2].map(|answer| answers.accept(answer).map(|ids| ids.len())), [Ok(2), Ok(4), Ok(3)]);
+        assert_eq!(answers.fold(&[]).expect("folds").graph().len(), 4);
+    }
+
+    #[test]
+    fn an_answer_with_a_gap_adds_nothing() {
+        let (document, all) = statements(4);
+        let answers = [all[..3].to_vec(), vec![all[0].clone(), all[3].clone()]];
+        let mut answers = Answers::verify(document, &answers, &ValidEnvelopes::default());
+        assert!(answers.accept(0).is_ok() && answers.accept(1).is_err_and(|what| what.contains("parent")));
+        assert_eq!(answers.fold(&[]).expect("folds").graph().len(), 3);
+    }
+
+    #[test]
+    fn a_second_read_verifies_only_new_envelopes() {
+        let ((document, mut all), known) = (statements(3), ValidEnvelopes::default());
+        let read = |all: &[Vec<u8>]| Answers::verify(document, &[all], &known).accept(0).map(|ids| ids.len());
+        assert_eq!(read(&all), Ok(3));
+        *all[2].last_mut().expect("a signature") ^= 1;
+        for _ in 0..2 {
+            assert!(read(&all).is_err(), "the id is known, but this signature is not");
+        }
+        known.lock().entry(document).or_default().insert(BlobHash::of(&all[2]));
+        assert_eq!(read(&all), Ok(3), "a known envelope was verified again");
     }
 }

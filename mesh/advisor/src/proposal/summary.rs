@@ -346,7 +346,7 @@ pub fn describe_body(body: &Body, tenant: Option<&TenantState>, document: Option
 
 /// Summarises a change by its first steps, beginning with the fleets that it revokes. The many certificates of a cloud would hide
 /// the others, so they are only counted.
-fn of_change(steps: &[&Body], words: impl Fn(&Body) -> String) -> String {
+pub fn of_change(steps: &[&Body], words: impl Fn(&Body) -> String) -> String {
     let is_certificate = |step: &&Body| matches!(step, Body::TrustEvidence(root) if !matches!(root.kind, EvidenceKind::JoinToken | EvidenceKind::OidcToken));
     let (certificates, mut others): (Vec<&Body>, Vec<&Body>) = steps.iter().copied().partition(is_certificate);
     others.sort_by_key(|step| !matches!(step, Body::Revoke(_)));

@@ -8,10 +8,9 @@ use keymesh_advisor::paths::{joined, keyring_path};
 use keymesh_advisor::proposal::PolicyOrder;
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::authority::Authority;
-use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::body::{Body, Person};
-use keymesh_wire::codec::base64;
+use keymesh_wire::codec::{base64, base64_list};
 use keymesh_wire::error::WireError;
 use keymesh_wire::ids::PrincipalId;
 use serde::{Deserialize, Serialize};
@@ -25,6 +24,8 @@ pub const MAX_DELETED: usize = 1000;
 const EXAMPLES: usize = 3;
 /// The number of proposals that a node compares with all earlier decisions.
 const MAX_COMPARED: usize = 1000;
+/// The size of all steps in an excerpt. A client verifies each of them.
+const MAX_STEP_BYTES: usize = PAGE_BYTES / 4;
 
 /// Everything in a tenant that waits for its admins.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,22 +64,51 @@ pub struct SignedProposal {
     /// The number of admins that it needs.
     pub required: usize,
     pub order: PolicyOrder,
+    /// Absent for a single proposal, and if the changes together are too large for a response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub change: Option<ChangeExcerpt>,
+}
+
+/// The content of a change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeExcerpt {
+    /// The statements of its steps, in order.
+    #[serde(with = "base64_list")]
+    pub steps: Vec<Vec<u8>>,
+    /// The signers whose later files do not ask for it.
+    pub abandoned_by: Vec<PrincipalId>,
+}
+
+impl ChangeExcerpt {
+    /// Returns `None` unless the proposal is a change whose steps fit into the `remaining` bytes.
+    fn of(document: &Document, proposal: &Proposal<'_>, remaining: &mut usize) -> Option<Self> {
+        let mut fitting = |envelope: &Vec<u8>| {
+            *remaining = remaining.saturating_sub(envelope.len());
+            *remaining > 0
+        };
+        let steps = document.steps_of(&proposal.id()).into_iter();
+        let steps: Option<Vec<_>> =
+            steps.map(|step| document.graph().envelope(&step.id()).filter(&mut fitting)).collect();
+        Some(Self { steps: steps.filter(|steps| !steps.is_empty())?, abandoned_by: proposal.abandoned_by() })
+    }
 }
 
 impl InboxExcerpt {
     /// Returns the excerpt of a tenant's document.
     pub fn of(document: &Document) -> Self {
         let Some(tenant) = document.tenant() else { return Self::default() };
-        let signed = |pending: &Pending| SignedProposal {
+        let mut remaining = MAX_STEP_BYTES;
+        let signed = |proposal @ Proposal { support: pending, .. }: Proposal<'_>| SignedProposal {
             // Without an envelope, the client reads the whole document.
             envelope: document.graph().envelope(&pending.statement).unwrap_or_default(),
             persons: pending.persons.clone(),
             required: pending.required,
             order: PolicyOrder::of(document, &pending.statement),
+            change: ChangeExcerpt::of(document, &proposal, &mut remaining),
         };
         let people = former_and_present(document).into_iter().rev().map(|person| (person.principal, person.name));
         Self {
-            proposals: Proposal::all(document).map(|proposal| signed(proposal.support)).collect(),
+            proposals: Proposal::all(document).map(signed).collect(),
             held: held(tenant).collect(),
             awaited_admins: tenant.awaited_denials(),
             people: people.collect(),

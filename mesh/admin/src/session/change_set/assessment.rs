@@ -46,7 +46,7 @@ impl<G: BaseState> ChangeSet<G> {
         }
         let case = match self.held.whole_document() {
             Some(document) => Case::of_decision(document, decision, &with_former(Names::default(), document)),
-            None => Case::in_part(self.held.tenant(), decision),
+            None => Case::in_part(self.held.tenant(), vec![decision.clone()]),
         };
         case.assess(env.now()).all_warnings()
     }

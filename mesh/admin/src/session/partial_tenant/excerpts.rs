@@ -17,7 +17,7 @@ use keymesh_advisor::proposal::list::decisions_of;
 use keymesh_client::client::Session;
 use keymesh_client::error::ClientError;
 use keymesh_client::query::query;
-use keymesh_entries::excerpts::inbox::{DeletedInKeyring, InboxExcerpt, SignedProposal};
+use keymesh_entries::excerpts::inbox::{ChangeExcerpt, DeletedInKeyring, InboxExcerpt, SignedProposal};
 use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames, MachineQuery, NameQuery};
 use keymesh_entries::excerpts::policies::PolicyExcerpt;
 use keymesh_entries::excerpts::summary::{MAX_STATEMENTS, Presence, PresenceQuery, Summary, SummaryQuery};
@@ -134,8 +134,24 @@ pub struct VerifiedProposal {
     pub statement: CheckedStatement,
     pub pending: Pending,
     pub order: PolicyOrder,
-    /// Its only decision, or its steps. Empty if it is outdated, and absent for a change in an excerpt.
-    decisions: Option<Vec<Body>>,
+    /// Its only decision, or its steps. Empty if it is outdated, and absent if an excerpt has no room for the steps.
+    pub(crate) decisions: Option<Vec<Body>>,
+    /// The signers of a change whose later files do not ask for it.
+    pub(crate) abandoned_by: Vec<PrincipalId>,
+}
+
+/// Returns the decisions in these envelopes, if they are the steps that lead to the proposal of a change.
+fn steps_of(proposal: &CheckedStatement, envelopes: &[Vec<u8>]) -> Option<Vec<Body>> {
+    let Body::ProposeChange(change) = proposal.body()? else { return None };
+    let (mut expected, mut steps) = (change.follows, Vec::new());
+    for envelope in envelopes.iter().rev() {
+        let statement = CheckedStatement::from_bytes(envelope).ok().filter(|step| step.id() == expected)?;
+        let Body::Step(step) = statement.signed_body()? else { return None };
+        expected = step.follows;
+        steps.push(Body::clone(&step.body));
+    }
+    steps.reverse();
+    Some(steps).filter(|steps| !steps.is_empty())
 }
 
 impl Undecided {
@@ -149,12 +165,15 @@ impl Undecided {
         document: DocumentId,
         InboxExcerpt { proposals, held, people, awaited_admins, deleted }: InboxExcerpt,
     ) -> Option<Self> {
-        let verify = |SignedProposal { envelope, persons, required, order }| {
+        let verify = |SignedProposal { envelope, persons, required, order, change }| {
             let statement = CheckedStatement::from_bytes(&envelope).ok().filter(|one| one.document() == document)?;
             let kind = statement.body().map_or("unknown", |body| body.kind());
             let pending = Pending { statement: statement.id(), kind, author: statement.author(), persons, required };
-            let decisions = (!pending.is_change()).then(|| statement.body().into_iter().cloned().collect());
-            Some(VerifiedProposal { statement, pending, order, decisions })
+            let (decisions, abandoned_by) = match change {
+                Some(ChangeExcerpt { steps, abandoned_by }) => (Some(steps_of(&statement, &steps)?), abandoned_by),
+                None => ((!pending.is_change()).then(|| statement.body().into_iter().cloned().collect()), Vec::new()),
+            };
+            Some(VerifiedProposal { statement, pending, order, decisions, abandoned_by })
         };
         Some(Self {
             proposals: proposals.into_iter().map(verify).collect::<Option<_>>()?,
@@ -339,7 +358,10 @@ fn view_of(document: &Document) -> TenantView {
 
 #[cfg(test)]
 mod tests {
+    use keymesh_wire::body::{Quota, Scope};
+
     use super::*;
+    use crate::proposal::rival_tests;
     use crate::testing::document::{TestDocument, person};
 
     #[test]
@@ -356,6 +378,23 @@ mod tests {
         let name = envelope.windows(3).position(|bytes| bytes == b"dan").expect("the name");
         envelope[name] = b'j';
         assert!(Undecided::verify(document, excerpt).is_none());
+    }
+
+    #[test]
+    fn the_steps_in_an_excerpt_must_be_those_of_the_change() {
+        let mut tenant = rival_tests::tenant();
+        let quota = Body::SetQuota(Quota { scope: Scope::Tenant, keys: Some(9) });
+        let steps = vec![quota, rival_tests::policy("forbid")];
+        rival_tests::change(&mut tenant, steps.clone());
+        let decisions = |alter: fn(&mut Vec<Vec<u8>>)| {
+            let mut excerpt = InboxExcerpt::of(&tenant.document);
+            alter(&mut excerpt.proposals[0].change.as_mut().expect("a change").steps);
+            Undecided::verify(tenant.document.id(), excerpt)?.proposals.remove(0).decisions
+        };
+        assert_eq!(decisions(|_| {}), Some(steps));
+        assert_eq!(decisions(|steps| steps.reverse()), None);
+        assert_eq!(decisions(|steps| steps.truncate(1)), None);
+        assert_eq!(decisions(Vec::clear), None);
     }
 
     #[test]

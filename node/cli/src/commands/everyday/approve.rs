@@ -47,7 +47,7 @@ pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
         let incomplete = || AdminError::usage("--by needs the complete id of a proposal").hint("see `keymesh pending`");
         return endorse_by_id(env, id.ok_or_else(incomplete)?, Some(by));
     }
-    let mut inbox = if approve.disks || approve.machine.is_some() { Inbox::read(env) } else { Inbox::list(env) }?;
+    let mut inbox = if approve.disks || approve.machine.is_some() { Inbox::outline(env) } else { Inbox::list(env) }?;
     if approve.disks {
         return Consent::default().apply(env, disk::grant(env, &inbox.clear_disks())?);
     }
@@ -65,7 +65,7 @@ pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
     loop {
         let output = agree(env, &inbox, numbered(&inbox, &answer, spelling(env))?, None)?;
         env.forget_mesh_document();
-        inbox = match Inbox::read(env) {
+        inbox = match Inbox::outline(env) {
             Ok(next) if !next.is_done() && output.print(false).is_ok() => next,
             // The user may have lost the right to read by this very change.
             Ok(_) | Err(_) => return Ok(output),
@@ -87,6 +87,10 @@ fn agree(env: &Env, inbox: &Inbox, choice: Choice<'_>, named: Option<&str>) -> R
     match choice {
         Choice::Machine(requests) => machine(env, &Approvable::of(inbox, requests)?),
         Choice::Disks(requests) => Consent::default().apply(env, disk::grant(env, &requests)?),
+        Choice::Change(change) if change.is_outline() && is_asked(env) => {
+            let detailed = Inbox::read(env)?;
+            endorse(env, &detailed, &change.within(&detailed)?, named)
+        }
         Choice::Change(change) => endorse(env, inbox, &change, named),
     }
 }
