@@ -21,3 +21,24 @@ impl Views {
         self.last.clone()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use keymesh_wire::body::{Body, NewPolicy, Scope};
+
+    use super::*;
+    use crate::test_tenant::{TestTenant, folded};
+
+    #[test]
+    fn a_policy_is_parsed_once_for_all_proposals() {
+        let fixture = TestTenant::new();
+        let (document, mut views) = (folded(&fixture.tenant), Views::default());
+        let mut parsed = |state| views.of(&state).expect("a tenant").policies[&Scope::Tenant][0].1.clone();
+        let first = parsed(document.state().clone());
+        for effect in ["permit", "forbid"] {
+            let (scope, text) = (Scope::Keyring(fixture.keyring), format!("{effect} (principal, action, resource);"));
+            let after = document.after(&[Body::SetPolicy(NewPolicy { scope, text })]).expect("a state");
+            assert!(Arc::ptr_eq(&first, &parsed(after)));
+        }
+    }
+}

@@ -54,7 +54,7 @@ impl<C: Suite> Proof<C> {
         (base, secret): (Element<C>, &SecretPoint<C>),
         challenge: impl FnOnce(&[Vec<u8>]) -> Scalar<C>,
     ) -> bool {
-        let second = C::sum_of_two([(self.response, &base), (suite::zero::<C>() - self.challenge, secret.expose())]);
+        let second = C::public_multiple(&self.response, &base) - C::public_multiple(&self.challenge, secret.expose());
         self.matches([self.first_nonce(point), second], challenge)
     }
 

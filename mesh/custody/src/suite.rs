@@ -74,10 +74,10 @@ pub trait Suite: Ciphersuite {
         Self::public_sum(&[(*scalar, generator::<Self>()), term])
     }
 
-    /// Returns the sum of two public scalars times their points, which may be secret. Its duration does not depend on the
-    /// points, and no copy of them remains on the heap.
-    fn sum_of_two([one, other]: [(Scalar<Self>, &Element<Self>); 2]) -> Element<Self> {
-        *one.1 * one.0 + *other.1 * other.0
+    /// Returns a public scalar times a point, which may be secret. Its duration does not depend on the point, and no copy of the
+    /// point remains on the heap.
+    fn public_multiple(scalar: &Scalar<Self>, point: &Element<Self>) -> Element<Self> {
+        *point * *scalar
     }
 }
 
@@ -107,6 +107,11 @@ impl Suite for Ristretto {
 
     fn public_sum_with_generator(scalar: &Scalar25519, term: (Scalar25519, RistrettoPoint)) -> RistrettoPoint {
         RistrettoPoint::vartime_double_scalar_mul_basepoint(&term.0, &term.1, scalar)
+    }
+
+    fn public_multiple(scalar: &Scalar25519, point: &RistrettoPoint) -> RistrettoPoint {
+        // Unlike the multiplication of several points, this keeps its table on the stack.
+        RistrettoPoint::vartime_double_scalar_mul_basepoint(scalar, point, &Scalar25519::ZERO)
     }
 
     fn public_sum(terms: &[(Scalar25519, RistrettoPoint)]) -> RistrettoPoint {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 const MAX_HASHES: usize = 4096;
 
 /// The chain hashes that a node has shown, by sequence number.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 pub struct ChainHistory {
     links: BTreeMap<u64, Link>,
 }

@@ -233,6 +233,11 @@ impl Outbox {
         over(self.resting.get(keeper)) && over(self.declined.get(&(*keeper, *owner)))
     }
 
+    /// Returns true if records are left that the last batches had no room for, that a keeper refused, or that are in a gap.
+    pub fn has_backlog(&self) -> bool {
+        !self.gaps.is_empty() || self.waiting.values().any(|waiting| waiting.to.is_none())
+    }
+
     /// Handles a keeper's answer. Returns the number of records that now have their first copy.
     pub fn on_ack(&mut self, from: NodeId, kept: &CopyAck, now: BootTime) -> usize {
         let btree_map::Entry::Occupied(sent) = self.sent.entry(from) else { return 0 };

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use keymesh_admin::{Context, ContextNode, Env, Options};
-use keymesh_wire::body::Subject;
+use keymesh_admin::{Context, ContextNode, Env, Options, key};
+use keymesh_wire::body::{KeyState, Subject};
 use keymesh_wire::ids::KeyId;
 
 use super::operations::{Operation, Reported};
@@ -19,6 +19,17 @@ impl Story {
         self.expel_lessee();
         let crash = Some(Crash::BeforeRequest(request));
         !self.complete(&Operation::RotateDue, Circumstances { crash, ..Circumstances::CALM })
+    }
+
+    /// Lets an admin read the question before a key's suspension.
+    pub(super) fn consider_suspension(&mut self, key: KeyId) {
+        let context = self.context(&self.host.lock().world, 0);
+        let signer = Arc::new(copy_of(&self.admins[0].identity));
+        let (impact, _) = self.host.run(None, |platform| {
+            let env = Env::in_memory(platform, context, Options::default(), signer);
+            key::restrict(&env, &key.to_string(), KeyState::Suspended).map(|mut plan| plan.impact(&env))
+        });
+        assert!(matches!(impact, Ok(Ok(_))), "{impact:?}");
     }
 
     /// Runs an operation. If it crashes or fails, the admin repeats it once the nodes are honest and connected. Returns true if

@@ -87,6 +87,20 @@ pub fn crash_rotations(seed: u64, requests: impl IntoIterator<Item = u64>) -> Re
     })
 }
 
+/// Lets a machine get one key once and another one this often, and an admin see what suspending the first one would do. Returns an
+/// error if it panics.
+pub fn consider_suspension(seed: u64, other_releases: usize) -> Result<Report, String> {
+    panics::catch(|| {
+        let _remembered = keymesh_wire::sign::signature_cache::scope();
+        let mut story = Story::begin(seed);
+        let keys = Vec::from_iter(story.oracle.facts(&story.host.lock().world).keys.keys().copied());
+        let mut released = [keys[0]].into_iter().chain(std::iter::repeat_n(keys[1], other_releases));
+        assert!(released.all(|key| story.reads(key)), "a machine gets its keys");
+        story.consider_suspension(keys[0]);
+        story.finish()
+    })
+}
+
 /// What happens to the honest nodes during a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Trouble {

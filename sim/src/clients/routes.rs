@@ -182,8 +182,10 @@ impl Door<'_> {
         }
         let log = self.world.node(self.node).disk.audit();
         let all = (1..).zip(log.iter().cloned()).map(|(sequence, record)| AuditEntry { sequence, record });
-        let records = all.filter(|entry| Some(entry.sequence) > query.after && query.wants(&entry.record)).collect();
+        let records =
+            Vec::from_iter(all.filter(|entry| Some(entry.sequence) > query.after && query.wants(&entry.record)));
         let (head, chain) = (log.len() as u64, String::new());
+        records.iter().for_each(|_| count(self.world, "audit records read"));
         json(AuditPage { node: view.me, records, head, chain, verified: true, broken: None, archived: None })
     }
 

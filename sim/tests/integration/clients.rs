@@ -57,6 +57,14 @@ fn a_rotation_continues_after_a_crash() {
 }
 
 #[test]
+fn a_suspension_reads_only_the_records_of_its_key() {
+    let read =
+        |others| clients::consider_suspension(0, others).expect("no panic").coverage.of("clients: audit records read");
+    let [few, many] = [0, 5].map(read);
+    assert!(few > 0 && few == many, "{few} and {many} records");
+}
+
+#[test]
 fn an_approver_signs_only_for_the_machine_that_waits() {
     assert_eq!(passes(0, 2, Some(Lie::FalseRequest)).coverage.of("clients: approvals"), 2);
 }

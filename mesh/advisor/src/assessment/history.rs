@@ -33,7 +33,7 @@ pub(super) fn of_decisions(fates: &Fates<'_>, decisions: &[&Body], names: &Names
     });
     let steps = Vec::from_iter(decisions.iter().flat_map(|body| as_steps((*body).clone())));
     let equal = Proposal::all(document).find(|one| one.support.is_change() && one.decisions().into_iter().eq(&steps));
-    let by = equal.map(|change| change.abandoned_by()).unwrap_or_default();
+    let by = equal.map(|change| fates.abandoned_by(&change)).unwrap_or_default();
     let abandoned = (!by.is_empty()).then(|| Warning::Abandoned { by: names.sorted(&by) });
     abandoned.into_iter().chain(rivals).chain(others).collect()
 }

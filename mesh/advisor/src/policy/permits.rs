@@ -9,7 +9,6 @@ use keymesh_wire::body::{Scope, fleet_of_launcher, launcher_of_fleet};
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::name;
 
-use super::NamedValues;
 use super::forbids::canonical;
 use super::reading::Reading;
 use crate::partial_state::PartialState;
@@ -19,6 +18,10 @@ pub const FOR_OWNERS: &str = "permit (principal, action == Action::\"release\", 
 
 /// The start of a permit that gives machines the keys of others. Commands wrote such permits without it below level 7.
 const MARK: &str = "@shared ";
+/// The texts before the values in a permit.
+const KEY: &str = "resource == Key::";
+const INSTANCE: &str = "context.instance == ";
+const LAUNCHER: &str = "context.launched_by == ";
 
 /// Returns a line without its mark.
 fn unmarked(line: &str) -> &str {
@@ -35,7 +38,7 @@ pub fn for_one_owner(instance: &str, launcher: &str) -> String {
 
 /// Returns true for a line that [`for_one_owner`] wrote and that no one has changed.
 fn is_for_one_owner(line: &str) -> bool {
-    values_in(line, ["instance", "launched_by"])
+    values_in(line, [INSTANCE, LAUNCHER])
         .is_some_and(|[instance, launcher]| for_one_owner(&instance, &launcher) == line.trim())
 }
 
@@ -49,18 +52,25 @@ pub fn for_fleet(fleet: &str) -> String {
 
 /// Returns the fleet of a line that [`for_fleet`] wrote and that no one has changed.
 pub fn sharing_fleet(line: &str) -> Option<String> {
-    let [launcher] = values_in(line, ["launched_by"])?;
+    let [launcher] = values_in(line, [LAUNCHER])?;
     fleet_of_launcher(&launcher)
         .filter(|fleet| name::is_valid(fleet) && unmarked(&for_fleet(fleet)) == unmarked(line))
         .map(str::to_owned)
 }
 
-/// Returns the first value for each of these attributes, if a line is a permit that a command may have written.
-fn values_in<const N: usize>(line: &str, attributes: [&str; N]) -> Option<[String; N]> {
-    // Parsing is slow, and most other lines differ at their start.
-    let named = unmarked(line).starts_with("permit (principal, action == ").then(|| NamedValues::of(line))?;
-    let values = attributes.iter().filter_map(|attribute| named.of_attribute(attribute).next().map(str::to_owned));
-    values.collect::<Vec<_>>().try_into().ok()
+/// Returns the string after each of these texts, in their order. Callers write their line again from these, and compare it.
+///
+/// Cedar's parser needs milliseconds for a line, and a tenant can have one for each machine.
+fn values_in<const N: usize>(line: &str, starts: [&str; N]) -> Option<[String; N]> {
+    let mut rest = line;
+    let value = |start: &&str| {
+        rest = rest.split_once(*start)?.1;
+        let mut strings = serde_json::Deserializer::from_str(rest).into_iter::<String>();
+        let value = strings.next()?.ok()?;
+        rest = &rest[strings.byte_offset()..];
+        Some(value)
+    };
+    starts.iter().map(value).collect::<Option<Vec<String>>>()?.try_into().ok()
 }
 
 /// Returns true if a person wrote a rule of the policy that reads `context.owns`.
@@ -103,7 +113,7 @@ impl Permit {
 
     /// Reads a line that one of these methods wrote and that no one has changed.
     fn parse(line: &str) -> Option<Self> {
-        let [key, instance, launcher] = values_in(line, ["Key", "instance", "launched_by"])?;
+        let [key, instance, launcher] = values_in(line, [KEY, INSTANCE, LAUNCHER])?;
         let permit = Self { key: key.parse().ok()?, instance, launcher };
         (permit.text() == unmarked(line) || permit.text_for_owner() == line.trim()).then_some(permit)
     }
@@ -112,12 +122,6 @@ impl Permit {
 /// Returns the permits in a policy.
 pub fn in_text(policy: &str) -> impl Iterator<Item = Permit> {
     policy.lines().filter_map(Permit::parse)
-}
-
-/// Returns the machine for which a command wrote this line.
-pub fn machine_in(line: &str) -> Option<String> {
-    let [instance] = values_in(line, ["instance"])?;
-    (!has_other_rules(line)).then_some(instance)
 }
 
 /// Returns true if a policy has this line.
@@ -162,6 +166,9 @@ pub(crate) enum Grantee {
 impl StandardPermit {
     /// Recognises a rule.
     pub(crate) fn of(rule: &cedar_policy::Policy) -> Option<Self> {
+        // Recognising a rule is slow. Each of these permits has one of the two names, which only an escape can hide.
+        let text = rule.to_string();
+        [OWNS, "launched_by", "\\"].into_iter().find(|part| text.contains(part))?;
         let (values, wanted) = (Reading::of(rule)?.values, canonical(rule));
         let value = |name: &str| values.iter().find(|(known, _)| known == name).map(|(_, value)| value.clone());
         let (grantee, lines) = match (value("Key"), value("instance"), value("launched_by")) {
@@ -258,6 +265,15 @@ mod tests {
         ] {
             assert!(has_other_rules(&changed), "{changed}");
         }
+    }
+
+    #[test]
+    fn values_with_quotes_are_read_as_cedar_reads_them() {
+        let instance = r#"oidc:a\" && context.launched_by == "eve"#.to_owned();
+        let permit = Permit { key: KeyId::from_bytes([1; 32]), instance, launcher: "ann".into() };
+        let named = super::super::NamedValues::of(&permit.text());
+        assert_eq!(Vec::from_iter(named.of_attribute("instance")), [&permit.instance]);
+        assert_eq!(Permit::parse(&permit.text()), Some(permit));
     }
 
     #[test]

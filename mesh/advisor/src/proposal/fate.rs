@@ -9,9 +9,11 @@ mod words;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use keymesh_mesh::state::Document;
+use keymesh_mesh::state::authority::Authority;
 use keymesh_wire::body::{Body, Ending, Loan, OwnerChange, Role, Scope, Target, VersionEnd};
 use keymesh_wire::ids::{PrincipalId, StatementId};
 use keymesh_wire::kinds::{EndorsementRule, Order};
@@ -99,7 +101,11 @@ impl Fate {
 
     /// Returns what the signatures alone say, without comparing the statement with others.
     pub fn by_signatures(document: &Document, id: &StatementId) -> Self {
-        let (graph, authority) = (document.graph(), document.authority());
+        Self::in_authority(document, &document.authority(), id)
+    }
+
+    fn in_authority(document: &Document, authority: &Authority<'_>, id: &StatementId) -> Self {
+        let graph = document.graph();
         let (Some(index), Some(body)) = (graph.index(id), graph.get(id).and_then(CheckedStatement::signed_body)) else {
             return Self::Void;
         };
@@ -128,22 +134,34 @@ impl Fate {
 }
 
 /// Finds the fates of many proposals with one pass over their document.
-#[derive(Debug)]
 pub struct Fates<'d> {
     pub(crate) document: &'d Document,
+    /// Each new one would examine all open changes again.
+    authority: Authority<'d>,
     /// The statements that write each object, whether they have taken effect or not.
     writers: OnceCell<BTreeMap<Object, Vec<usize>>>,
     /// The views, which the assessments of all proposals share.
     pub(crate) views: Arc<Mutex<Views>>,
 }
 
+impl fmt::Debug for Fates<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Fates").finish_non_exhaustive()
+    }
+}
+
 impl<'d> Fates<'d> {
     pub fn of(document: &'d Document) -> Self {
-        Self { document, writers: OnceCell::new(), views: Arc::default() }
+        Self { document, authority: document.authority(), writers: OnceCell::new(), views: Arc::default() }
+    }
+
+    /// Like [`Proposal::abandoned_by`], for one of many proposals.
+    pub fn abandoned_by(&self, proposal: &Proposal<'_>) -> Vec<PrincipalId> {
+        proposal.abandoned_in(&self.authority)
     }
 
     pub fn fate(&self, id: &StatementId) -> Fate {
-        let (document, fate) = (self.document, Fate::by_signatures(self.document, id));
+        let (document, fate) = (self.document, Fate::in_authority(self.document, &self.authority, id));
         let Some(index) = document.graph().index(id) else { return Fate::Void };
         let is_contradicted = |body: &&Body| document.tenant().is_some_and(|tenant| contradicts(tenant, body));
         match fate {
@@ -170,13 +188,13 @@ impl<'d> Fates<'d> {
         let Touched { writes: mut own, relies_on, .. } = self.touched_by(index);
         own.retain(|object| relies_on.contains(object));
         own.push(Object::Lift(*id));
-        let is_later = |other: usize| !self.precedes(other, index) && self.document.authority().is_effective(other);
+        let is_later = |other: usize| !self.precedes(other, index) && self.authority.is_effective(other);
         !self.writers_of(own).any(|other| other != index && is_later(other))
     }
 
     /// Returns the decisions in effect that a single statement relies on, but does not build on.
     pub(crate) fn later_decisions(&self, id: &StatementId) -> Vec<&'d CheckedStatement> {
-        let (graph, authority) = (self.document.graph(), self.document.authority());
+        let (graph, authority) = (self.document.graph(), &self.authority);
         let Some(index) = graph.index(id) else { return Vec::new() };
         let is_later = |other: &usize| !self.precedes(*other, index) && authority.is_effective(*other);
         self.relied_on_by(index).filter(is_later).map(|other| self.statement(other)).collect()
@@ -205,7 +223,7 @@ impl<'d> Fates<'d> {
     }
 
     fn why_outdated(&self, index: usize) -> Option<Outdated> {
-        let (authority, body) = (self.document.authority(), self.statement(index).body()?);
+        let (authority, body) = (&self.authority, self.statement(index).body()?);
         if is_never_refused(self.document, body) {
             return None;
         }
@@ -254,7 +272,7 @@ impl<'d> Fates<'d> {
 
     /// Returns the change that has done all that a single proposal asks for.
     fn fulfilment(&self, index: usize) -> Option<StatementId> {
-        let authority = self.document.authority();
+        let authority = &self.authority;
         let done_by = |step: Body| {
             self.with_same_target(index).find(|other| {
                 let made = self.statement(*other);
@@ -270,7 +288,7 @@ impl<'d> Fates<'d> {
     }
 
     fn why_closed(&self, index: usize) -> Closed {
-        let (document, authority, proposal) = (self.document, self.document.authority(), self.statement(index));
+        let (document, authority, proposal) = (self.document, &self.authority, self.statement(index));
         let (withdrawal, steps) = (Body::Withdraw(proposal.id()), authority.steps_of(index));
         let withdraws =
             |other: &usize| self.statement(*other).body() == Some(&withdrawal) && authority.is_valid(*other);
@@ -325,7 +343,7 @@ impl<'d> Fates<'d> {
 
     /// Returns true if a proposal builds on a decision, and on the signatures that completed it.
     fn was_complete(&self, decision: usize, proposal: usize) -> bool {
-        let authority = self.document.authority();
+        let authority = &self.authority;
         let signatures: Vec<usize> = match self.statement(decision).is_step() {
             true => authority.signatures_of_step(decision),
             false => authority.endorsements_of(decision).collect(),
@@ -344,7 +362,7 @@ impl<'d> Fates<'d> {
         // A transfer happens in a block, so no author of a statement in that block knew of it.
         if let Some(Body::VoteTransfer(_)) = self.statement(one).body() {
             let signed = self.document.blocks().time_of(other);
-            return signed.is_none() || self.document.authority().took_effect(one) < signed;
+            return signed.is_none() || self.authority.took_effect(one) < signed;
         }
         let (graph, is_tracked) = (self.document.graph(), |index| {
             self.statement(index).signed_body().is_some_and(|body| body.properties().order == Order::Pivotal)
@@ -424,7 +442,7 @@ impl<'d> Fates<'d> {
 
     /// Returns the transfers since the first waiting proposal that relies on one. The frame has none, and nodes close changes for them.
     fn recent_transfers(&self) -> impl Iterator<Item = usize> {
-        let (graph, authority) = (self.document.graph(), self.document.authority());
+        let (graph, authority) = (self.document.graph(), &self.authority);
         let relies_on_one = |index: &usize| {
             self.touched_by(*index).relies_on.iter().any(|one| matches!(one, Object::Transfer(_) | Object::Agent(_)))
         };

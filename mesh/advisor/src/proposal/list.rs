@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::document::Pending;
 use keymesh_mesh::state::tenant::Admin;
 use keymesh_mesh::state::{Document, MeshState, TenantState};
@@ -27,7 +28,8 @@ impl<'d> Proposal<'d> {
     /// Finds a proposal, also by the id of an equal change.
     pub fn find(document: &'d Document, id: &StatementId) -> Option<Self> {
         let all = raw(document);
-        Self::new(document, &all[all.binary_search_by_key(&document.listed_as(id), |one| one.statement).ok()?])
+        let place = |id: &StatementId| all.binary_search_by_key(id, |one| one.statement).ok();
+        Self::new(document, &all[place(id).or_else(|| place(&document.listed_as(id)))?])
     }
 
     /// Returns each decision that waits, with its proposal.
@@ -58,15 +60,23 @@ impl<'d> Proposal<'d> {
 
     /// Returns the open changes with the same steps, including this one. Returns nothing for a single proposal.
     pub fn equal_changes(&self) -> Vec<StatementId> {
-        let (graph, authority) = (self.document.graph(), self.document.authority());
+        self.equal_in(&self.document.authority())
+    }
+
+    fn equal_in(&self, authority: &Authority<'_>) -> Vec<StatementId> {
+        let graph = self.document.graph();
         let equal = graph.index(&self.id()).into_iter().flat_map(|index| authority.equal_changes(index));
         equal.map(|index| graph.entries().id(*index)).collect()
     }
 
     /// Returns the signers whose later files do not ask for this change. A [mark](abandonment) ends when its author signs the change.
     pub fn abandoned_by(&self) -> Vec<PrincipalId> {
-        let (graph, authority) = (self.document.graph(), self.document.authority());
-        let marks: Vec<Body> = self.equal_changes().iter().map(abandonment).collect();
+        self.abandoned_in(&self.document.authority())
+    }
+
+    pub(super) fn abandoned_in(&self, authority: &Authority<'_>) -> Vec<PrincipalId> {
+        let graph = self.document.graph();
+        let marks: Vec<Body> = self.equal_in(authority).iter().map(abandonment).collect();
         let Some(proposal) = graph.index(&self.id()).filter(|_| !marks.is_empty()) else { return Vec::new() };
         let author = |index: &usize| {
             let step = Some(&graph.entries()[*index].statement).filter(|one| one.is_step())?;

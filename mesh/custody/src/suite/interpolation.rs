@@ -25,7 +25,9 @@ pub(crate) fn lagrange_at<C: Suite>(place: u8, index: u8, indexes: &[u8]) -> Opt
 pub(crate) fn interpolate<C: Suite>(place: u8, points: &[(u8, &Element<C>)]) -> Option<Element<C>> {
     let places: Vec<u8> = points.iter().map(|(own, _)| *own).collect();
     let Some((numerators, denominator)) = small_coefficients(place, &places) else {
-        let add = |sum, (own, point): &(u8, &Element<C>)| Some(sum + **point * lagrange_at::<C>(place, *own, &places)?);
+        let add = |sum, (own, point): &(u8, &Element<C>)| {
+            Some(sum + C::public_multiple(&lagrange_at::<C>(place, *own, &places)?, point))
+        };
         return points.iter().try_fold(identity::<C>(), add);
     };
     // This needs one multiplication with a full scalar at most, instead of one for each point.
@@ -33,7 +35,11 @@ pub(crate) fn interpolate<C: Suite>(place: u8, points: &[(u8, &Element<C>)]) -> 
         let product = multiple(identity::<C>(), **point, numerator.unsigned_abs());
         if numerator < 0 { sum - product } else { sum + product }
     });
-    if denominator == 1 { Some(sum) } else { Some(sum * invert::<C>(&multiple(zero::<C>(), one::<C>(), denominator))?) }
+    if denominator == 1 {
+        Some(sum)
+    } else {
+        Some(C::public_multiple(&invert::<C>(&multiple(zero::<C>(), one::<C>(), denominator))?, &sum))
+    }
 }
 
 /// Returns the Lagrange coefficients at `place` as numerators and their common denominator, or `None` if they are too

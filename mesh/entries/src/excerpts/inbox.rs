@@ -6,6 +6,7 @@ use keymesh_advisor::assessment;
 use keymesh_advisor::names::Names;
 use keymesh_advisor::paths::{joined, keyring_path};
 use keymesh_advisor::proposal::PolicyOrder;
+use keymesh_advisor::proposal::fate::Fates;
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::authority::Authority;
 use keymesh_mesh::state::{Document, TenantState};
@@ -81,7 +82,7 @@ pub struct ChangeExcerpt {
 
 impl ChangeExcerpt {
     /// Returns `None` unless the proposal is a change whose steps fit into the `remaining` bytes.
-    fn of(document: &Document, proposal: &Proposal<'_>, remaining: &mut usize) -> Option<Self> {
+    fn of(document: &Document, fates: &Fates<'_>, proposal: &Proposal<'_>, remaining: &mut usize) -> Option<Self> {
         let mut fitting = |envelope: &Vec<u8>| {
             *remaining = remaining.saturating_sub(envelope.len());
             *remaining > 0
@@ -89,7 +90,7 @@ impl ChangeExcerpt {
         let steps = document.steps_of(&proposal.id()).into_iter();
         let steps: Option<Vec<_>> =
             steps.map(|step| document.graph().envelope(&step.id()).filter(&mut fitting)).collect();
-        Some(Self { steps: steps.filter(|steps| !steps.is_empty())?, abandoned_by: proposal.abandoned_by() })
+        Some(Self { steps: steps.filter(|steps| !steps.is_empty())?, abandoned_by: fates.abandoned_by(proposal) })
     }
 }
 
@@ -97,14 +98,14 @@ impl InboxExcerpt {
     /// Returns the excerpt of a tenant's document.
     pub fn of(document: &Document) -> Self {
         let Some(tenant) = document.tenant() else { return Self::default() };
-        let mut remaining = MAX_STEP_BYTES;
+        let (fates, mut remaining) = (Fates::of(document), MAX_STEP_BYTES);
         let signed = |proposal @ Proposal { support: pending, .. }: Proposal<'_>| SignedProposal {
             // Without an envelope, the client reads the whole document.
             envelope: document.graph().envelope(&pending.statement).unwrap_or_default(),
             persons: pending.persons.clone(),
             required: pending.required,
             order: PolicyOrder::of(document, &pending.statement),
-            change: ChangeExcerpt::of(document, &proposal, &mut remaining),
+            change: ChangeExcerpt::of(document, &fates, &proposal, &mut remaining),
         };
         let people = former_and_present(document).into_iter().rev().map(|person| (person.principal, person.name));
         Self {

@@ -267,8 +267,10 @@ impl PartialCollector {
     }
 
     /// Adapts the first queries to the node's situation. It `is_busy` if other collections run. Call it before the first `next`.
+    ///
+    /// A request with several items counts as several requests.
     pub fn adapt(&mut self, recent: &mut RecentAnswers, is_busy: bool, now: BootTime) {
-        if is_busy {
+        if is_busy || self.items > 1 {
             self.due.retain(|custodian| !self.spares.contains(custodian));
             self.rest.extend(&self.spares);
             self.hedge_at = recent.pause(self.items, self.hedge_at);

@@ -45,6 +45,18 @@ fn a_record_counts_as_copied_once_its_keeper_confirms_it() {
 }
 
 #[test]
+fn only_records_that_no_batch_had_room_for_are_a_backlog() {
+    let mut outbox = Outbox::default();
+    (0..=BATCH as u64).for_each(|n| outbox.take(record(n + 1, tenant(1))));
+    let backlog_after_batch = |batch| {
+        send(&mut outbox, 0, &KEEPERS);
+        outbox.on_ack(KEEPERS[0], &stored(batch), BootTime(0));
+        outbox.has_backlog()
+    };
+    assert_eq!([1, 2, 3].map(backlog_after_batch), [true, true, false]);
+}
+
+#[test]
 fn the_next_keeper_replaces_one_that_does_not_answer_or_is_full() {
     let mut outbox = Outbox::default();
     outbox.take(record(1, tenant(1)));

@@ -24,14 +24,14 @@ pub struct Peer {
     pub witnessed: Option<AuditHead>,
     /// The audit head that is stored on our disk.
     stored: Option<AuditHead>,
-    /// The part of its audit log that it has shown.
-    shown: ChainHistory,
 }
 
 /// All other admitted nodes.
 #[derive(Debug, Default)]
 pub struct Peers {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
+    /// The part of each one's audit log that it has shown. These are too large for [`Peers::all`]. Lock `peers` first.
+    shown: Mutex<BTreeMap<NodeId, ChainHistory>>,
 }
 
 /// The findings from a hello.
@@ -48,23 +48,24 @@ pub(crate) struct HelloFindings {
 impl Peers {
     /// Sets the admitted nodes. `witnessed` returns the stored audit head of a node that is new here.
     pub fn admit(&self, cards: &[NodeCard], witnessed: impl Fn(&NodeId) -> Option<AuditHead>) {
-        let mut peers = self.lock();
+        let (mut peers, mut shown) = (self.lock(), self.shown());
         let mut next = BTreeMap::new();
         for card in cards {
             let peer = match peers.remove(&card.node) {
                 Some(known) => Peer { card: card.clone(), ..known },
                 None => {
                     let stored = witnessed(&card.node);
-                    let (card, mut shown) = (card.clone(), ChainHistory::default());
+                    let (card, history) = (card.clone(), shown.entry(card.node).or_default());
                     if let Some(head) = &stored {
-                        shown.add_reported(head.sequence, head.chain);
+                        history.add_reported(head.sequence, head.chain);
                     }
                     let (up, clock_difference, level, witnessed) = (false, None, None, stored.clone());
-                    Peer { card, up, clock_difference, level, witnessed, stored, shown }
+                    Peer { card, up, clock_difference, level, witnessed, stored }
                 }
             };
             next.insert(card.node, peer);
         }
+        shown.retain(|node, _| next.contains_key(node));
         *peers = next;
     }
 
@@ -112,10 +113,12 @@ impl Peers {
                 }
                 _ => peer.witnessed = Some(head.clone()),
             }
+            let mut shown = self.shown();
+            let history = shown.entry(*from).or_default();
             if heard.log.is_some() {
-                peer.shown.forget();
+                history.forget();
             }
-            peer.shown.add_reported(head.sequence, head.chain);
+            history.add_reported(head.sequence, head.chain);
         }
         heard
     }
@@ -129,12 +132,12 @@ impl Peers {
         previous: [u8; 32],
         hash: [u8; 32],
     ) -> (ChainCheck, Option<String>) {
-        let mut peers = self.lock();
-        let Some(peer) = peers.get_mut(from) else { return (ChainCheck::New, None) };
-        let finding = peer.shown.compare(sequence, previous, hash);
+        let (peers, mut shown) = (self.lock(), self.shown());
+        let Some((peer, history)) = peers.get(from).zip(shown.get_mut(from)) else { return (ChainCheck::New, None) };
+        let finding = history.compare(sequence, previous, hash);
         let ChainCheck::Altered { at } = finding else { return (finding, None) };
         // Report this only once, and then compare with the new log.
-        peer.shown.forget();
+        history.forget();
         let name = &peer.card.name;
         let what = format!(
             "the audit log of {name} ({from}) was altered: record {at} is not the one it showed before; `keymesh \
@@ -145,8 +148,8 @@ impl Peers {
 
     /// Notes that a record of this node, with the chain hash after it, is on our disk.
     pub fn keep(&self, from: &NodeId, sequence: u64, hash: [u8; 32]) {
-        if let Some(peer) = self.lock().get_mut(from) {
-            peer.shown.keep(sequence, hash);
+        if let Some(history) = self.shown().get_mut(from) {
+            history.keep(sequence, hash);
         }
     }
 
@@ -196,6 +199,10 @@ impl Peers {
     /// Returns the connected nodes.
     pub fn up(&self) -> Vec<NodeId> {
         self.lock().values().filter(|peer| peer.up).map(|peer| peer.card.node).collect()
+    }
+
+    fn shown(&self) -> MutexGuard<'_, BTreeMap<NodeId, ChainHistory>> {
+        self.shown.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {

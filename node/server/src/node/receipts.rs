@@ -49,11 +49,8 @@ impl Node {
         let view = self.view();
         let Some(tenant) = view.tenant(&shown.tenant) else { return };
         let frame = CustodyMessage::ReceiptSeen(shown.envelope.clone()).to_frame();
-        for peer in self.peers.all() {
-            let node = peer.card.node;
-            if peer.up && view.counts(tenant.tenant(), &node) {
-                self.send(node, Channel::Custody, frame.clone());
-            }
+        for node in self.peers.up().into_iter().filter(|node| view.counts(tenant.tenant(), node)) {
+            self.send(node, Channel::Custody, frame.clone());
         }
     }
 

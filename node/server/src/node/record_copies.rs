@@ -67,8 +67,8 @@ impl Keeper {
 pub struct AuditCopier {
     pub(crate) audit: PathBuf,
     state: Mutex<State>,
-    /// Notified when a keeper has responded.
-    pub(crate) answered: Notify,
+    /// Notified if older records can be sent now. New ones wait for their round, because each batch costs its keeper a sync.
+    pub(crate) can_catch_up: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -86,8 +86,11 @@ impl AuditCopier {
 
     /// Handles a keeper's response. Returns the number of records that it has copied.
     pub(crate) fn on_ack(&self, from: NodeId, kept: &CopyAck) -> usize {
-        let copied = self.state().outbox.on_ack(from, kept, clock::now().boot);
-        self.answered.notify_one();
+        let mut state = self.state();
+        let copied = state.outbox.on_ack(from, kept, clock::now().boot);
+        if state.behind.is_some() || state.outbox.has_backlog() {
+            self.can_catch_up.notify_one();
+        }
         copied
     }
 

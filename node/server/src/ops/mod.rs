@@ -90,3 +90,27 @@ async fn in_turn<T: Send + 'static>(
     let turn = turns.clone().acquire_owned().await.map_err(|_| unavailable())?;
     tokio::task::spawn_blocking(move || (work(), turn).0).await.map_err(|_| unavailable())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn abandoned_work_keeps_its_turn_and_abandoned_waiters_never_start() {
+        let (turns, (finish, finished)) = (Arc::new(Semaphore::new(1)), mpsc::channel::<()>());
+        let (run, runs) = mpsc::channel();
+        // Each caller polls once, and leaves.
+        assert!(in_turn(&turns, move || finished.recv()).now_or_never().is_none());
+        for run in std::iter::repeat_n(run.clone(), 5) {
+            assert!(in_turn(&turns, move || run.send("abandoned")).now_or_never().is_none());
+        }
+        assert_eq!(turns.available_permits(), 0);
+        drop(finish);
+        assert!(in_turn(&turns, move || run.send("awaited")).await.is_ok());
+        assert_eq!(Vec::from_iter(runs), ["awaited"]);
+    }
+}

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::Step;
+use crate::lives::commands::output;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::FOUNDERS;
@@ -60,6 +61,11 @@ fn propose(life: &mut Life) -> Result<(), Fault> {
         apply(life, 3, "in-effect")?;
         let inbox = life.must("bob", "inbox")?.value.to_string();
         Check::Effect.require(inbox.contains("abandoned"), format!("the inbox does not show the revert: {inbox}"))?;
+        // Only the text comes from excerpts.
+        life.soon(|| {
+            let listed = output(&life.keymesh("bob").run(["inbox"])?);
+            Check::Effect.require(listed.contains("LATER FILE"), format!("the list does not show the revert: {listed}"))
+        })?;
     }
     life.write("team.toml", &format!("{tenant}\nscope = '{team}'\n[quotas]\n{team} = 3\n"))?;
     life.must("ann", "apply team.toml")?;

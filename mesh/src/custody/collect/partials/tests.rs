@@ -170,8 +170,7 @@ fn a_hardware_term_needs_an_answer_of_a_node_with_its_key() {
     assert_eq!(message, why);
 }
 
-/// Returns what a collection for a gateway's task does next after so many answers.
-fn after_answers(task: GatewayTask, answers: usize) -> Next<QuorumReleased> {
+fn start_for_gateway(task: GatewayTask) -> PartialCollector {
     let fixture = TestMesh::new();
     let view = fixture.node("n2").view().clone();
     let key = &view.tenant(&fixture.tenant_id()).expect("held").tenant().keys[&fixture.key];
@@ -190,8 +189,24 @@ fn after_answers(task: GatewayTask, answers: usize) -> Next<QuorumReleased> {
         origin: None,
     };
     let version = Some(key.versions[0].wrapped.version);
-    let collector = PartialCollector::for_gateway(&view, &request, version, &[], |_| None);
-    let mut collector = collector.expect("all data is there");
+    PartialCollector::for_gateway(&view, &request, version, &[], |_| None).expect("all data is there")
+}
+
+#[test]
+fn a_request_with_several_items_gets_no_spare_custodian() {
+    let queried = |items| {
+        let mut collector = start_for_gateway(GatewayTask::Unseal(vec![vec![1u8].into(); items]));
+        collector.adapt(&mut RecentAnswers::default(), false, BootTime(0));
+        collector.next(Duration::ZERO)
+    };
+    let [one, several] = [1, 2].map(queried);
+    assert_eq!(one, Next::Query(nodes(&["n1", "n3", "n5"])));
+    assert!(matches!(&several, Next::Query(custodians) if custodians.len() == 2), "{several:?}");
+}
+
+/// Returns what a collection for a gateway's task does next after so many answers.
+fn after_answers(task: GatewayTask, answers: usize) -> Next<QuorumReleased> {
+    let mut collector = start_for_gateway(task);
     assert_eq!(collector.next(Duration::ZERO), Next::Query(nodes(&["n1", "n3", "n5"])));
     ["n1", "n3", "n5"].iter().take(answers).for_each(|custodian| collector.receive(who(custodian), part(0, 1500)));
     collector.next(SOON)

@@ -132,6 +132,14 @@ fn gated(dir: &Path, queue: usize) -> (AuditLog, Gate) {
 }
 
 #[test]
+fn the_pass_that_verifies_a_log_shows_each_record_once() {
+    let (dir, mut shown) = (tempfile::tempdir().unwrap(), Vec::new());
+    append(&open(dir.path()).unwrap(), 50);
+    AuditLog::open_reading(dir.path(), &options(), &mut |payload| shown.push(payload.to_vec())).unwrap();
+    assert_eq!(shown, Vec::from_iter((1..=50).map(payload)));
+}
+
+#[test]
 fn appends_that_wait_together_share_one_sync() {
     let dir = tempfile::tempdir().unwrap();
     let (log, gate) = gated(dir.path(), 1000);

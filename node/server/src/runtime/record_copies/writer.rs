@@ -46,7 +46,7 @@ pub async fn run(node: Arc<Node>) {
         }
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
-            () = node.copying.answered.notified() => tokio::time::sleep(BATCH_INTERVAL).await,
+            () = node.copying.can_catch_up.notified() => tokio::time::sleep(BATCH_INTERVAL).await,
         }
     }
 }
@@ -120,7 +120,7 @@ async fn read_gap(node: &Arc<Node>, in_reach: impl Fn(&Owner) -> Vec<NodeId>) {
     let records = records.into_iter().filter_map(|(_, record)| record).collect();
     node.copying.state().outbox.take_late(owner, records, upto);
     // There may be another gap.
-    node.copying.answered.notify_one();
+    node.copying.can_catch_up.notify_one();
 }
 
 /// Handles a keeper's response.
