@@ -122,7 +122,7 @@ fn report(
     let machine = instance.as_ref().map(|id| part.machine(id)).transpose()?;
     let revocation = machine.as_ref().and_then(MachineExcerpt::first_revocation);
     let mut obstacle = Obstacle::of(revocation, &names, instance.as_deref(), &refusals);
-    let pending = machine.iter().flat_map(|machine| pending::about(machine, part.tenant(), undecided)).collect();
+    let pending = machine.as_ref().map_or(Ok(Vec::new()), |machine| pending::about(machine, part, undecided))?;
     if let Some(machine) = machine.as_ref().filter(|machine| machine.revocation.is_none())
         && let Some(holder) =
             machine.holders.iter().find(|holder| holder.revocation.as_ref().is_some_and(|one| one.fleet.is_none()))

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use keymesh_advisor::conditions::is_cut_off;
 use keymesh_mesh::custody::collect::refusals::{describe_shortfall, wrong_class_error};
 use keymesh_mesh::release::{Decision, GrantError, Recorded, ReleaseRequest, RequestHistory, Source, decide};
 use keymesh_mesh::replica::Input;
@@ -14,6 +13,7 @@ use keymesh_wire::audit::AuditRecord;
 use keymesh_wire::body::GenerationRef;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{NodeId, VersionId};
+use keymesh_wire::quorum::Quorum;
 use keymesh_wire::receipt::{NewUse, VerifiedReceipt};
 use keymesh_wire::secret::SecretBytes;
 
@@ -32,11 +32,12 @@ pub struct Released {
 }
 
 /// The answer of a node that cannot know whether its refusal is right.
-const CUT_OFF: &str = "this node cannot release the key, but it reaches at most half of the tenant's nodes, and may not know \
+const CUT_OFF: &str = "this node cannot release the key, but it cannot reach several of the tenant's nodes, and may not know \
                        the newest keys and policies; try again";
 
 impl Node {
-    /// Like [`Node::refusal_of`], but on the smaller side of a partition, a machine that is not revoked should try again.
+    /// Like [`Node::refusal_of`], but a machine that is not revoked should try again if the nodes out of reach suffice to confirm a
+    /// change. That is so on the smaller side of a partition, and often on the larger one.
     ///
     /// That must not depend on the key, because unknown and forbidden keys have to look the same.
     pub(super) fn refusal_for_agent(
@@ -49,7 +50,7 @@ impl Node {
         let may_be_outdated = view.tenant(&request.tenant).is_some_and(|held| {
             let (tenant, agent) = (held.tenant(), &request.agent);
             let missing = tenant.nodes.keys().filter(|node| **node != self.me && !self.transport.is_connected(node));
-            is_cut_off(tenant.nodes.len(), missing.count())
+            missing.count() >= Quorum::of_voters(tenant.nodes.len()).to_acknowledge()
                 && tenant.enrolments_of(agent).any(|(instance, _)| tenant.denial_of(agent, instance).is_none())
         });
         if refusal.code == Code::Refused && may_be_outdated {

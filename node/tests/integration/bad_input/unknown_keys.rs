@@ -100,14 +100,14 @@ fn an_unknown_key_and_a_forbidden_one_look_the_same_and_take_the_same_time() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_refuses_no_key_finally_to_an_enrolled_machine() {
-    let mut mesh = Mesh::of(3);
+fn the_larger_side_of_a_partition_refuses_no_key_finally_to_an_enrolled_machine() {
+    let mut mesh = Mesh::of(5);
     let mut acme = Acme::begin(&mesh);
     let (stranger, elsewhere, unknown) = (identity(150), identity(151), KeyId::from_bytes([3; 32]));
     acme.tenant.bind(&elsewhere, "i-151", "b");
-    mesh.until_equal(&[0, 1, 2], 2);
-    mesh.stop(1);
-    mesh.stop(2);
+    mesh.until_equal(&[0, 1, 2, 3, 4], 2);
+    mesh.stop(3);
+    mesh.stop(4);
     let answer = |who, key, quorum| ask(&mut mesh.raw_session(0, acme.tenant.id, who), &acme, who, key, quorum);
     for (forbidden, quorum) in [(acme.leased.key, false), (acme.blind.key, true)] {
         let said = eventually("an answer that is not final", || {

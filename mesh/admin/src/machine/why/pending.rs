@@ -2,15 +2,16 @@
 
 use std::fmt;
 
-use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::policy::permits;
 use keymesh_advisor::policy::permits::Permit;
 use keymesh_entries::excerpts::machines::MachineExcerpt;
-use keymesh_wire::body::Body;
+use keymesh_wire::body::{Body, Scope};
 use keymesh_wire::ids::StatementId;
 use serde::Serialize;
 
+use crate::error::AdminError;
 use crate::policy::owners;
+use crate::session::partial_tenant::PartialTenant;
 use crate::session::partial_tenant::excerpts::{Undecided, VerifiedProposal};
 use crate::text::format::count;
 use crate::text::ids::short;
@@ -24,13 +25,22 @@ pub(super) struct PendingChange {
 }
 
 /// Returns the proposals about a machine.
-pub(super) fn about(machine: &MachineExcerpt, tenant: &PartialState, undecided: &Undecided) -> Vec<PendingChange> {
+pub(super) fn about(
+    machine: &MachineExcerpt,
+    part: &mut PartialTenant,
+    undecided: &Undecided,
+) -> Result<Vec<PendingChange>, AdminError> {
+    if undecided.policies().next().is_some() {
+        part.load_ids(&machine.keys)?;
+    }
+    let tenant = part.tenant();
+    let owns_in = |scope: &Scope| machine.keys.iter().any(|key| tenant.covers(scope, &tenant.place_of_key(key)));
     let change = |(VerifiedProposal { pending, .. }, decision): (&VerifiedProposal, &Body)| {
         let effect = match decision {
             Body::Lift(targets) if targets.contains(&machine.first_revocation()?.statement) => "lifts its revocation",
             Body::SetOwner(new) if new.owner.as_ref()?.instance == machine.instance => "assigns a key to it",
             Body::LendKey(loan) if loan.machine.instance == machine.instance && loan.until.0 > 0 => "lends a key to it",
-            body if !machine.keys.is_empty() && owners::permits_owners(body, tenant).is_some() => {
+            Body::SetPolicy(new) if owns_in(&new.scope) && owners::permits_owners(decision, tenant).is_some() => {
                 "lets owners get their keys"
             }
             Body::SetPolicy(new) => {
@@ -47,7 +57,7 @@ pub(super) fn about(machine: &MachineExcerpt, tenant: &PartialState, undecided: 
         let missing_endorsements = pending.required.saturating_sub(pending.persons.len());
         Some(PendingChange { statement: pending.statement, effect, missing_endorsements })
     };
-    undecided.decisions().filter_map(change).collect()
+    Ok(undecided.decisions().filter_map(change).collect())
 }
 
 impl fmt::Display for PendingChange {
@@ -69,12 +79,11 @@ impl fmt::Display for PendingChange {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_wire::body::{NewPolicy, Revocation, Scope, Subject};
-    use keymesh_wire::ids::KeyId;
+    use keymesh_wire::body::{NewPolicy, Revocation, Subject};
+    use keymesh_wire::ids::{KeyId, KeyringId};
 
     use super::*;
     use crate::session::connect::{FetchedDocument, FetchedTenant};
-    use crate::session::partial_tenant::PartialTenant;
     use crate::testing::document::TestDocument;
 
     #[test]
@@ -90,9 +99,27 @@ mod tests {
         let mut part = PartialTenant::of_document(FetchedTenant { held, doors: Vec::new() });
         let proposals = part.undecided().expect("the proposals");
         let found = ["join:new", "join:old", "join:other"].map(|instance| {
-            let changes = about(&part.machine(instance).expect("an excerpt"), part.tenant(), &proposals);
+            let changes = about(&part.machine(instance).expect("an excerpt"), &mut part, &proposals).expect("a list");
             changes.iter().map(|change| change.statement).collect::<Vec<_>>()
         });
         assert_eq!(found, [vec![added], vec![lift], Vec::new()]);
+    }
+
+    #[test]
+    fn a_permit_for_owners_is_named_only_if_it_covers_a_key_of_the_machine() {
+        let mut tenant = TestDocument::tenant(2);
+        tenant.make_block();
+        let (keyring, other) = (tenant.keyring(), KeyringId::from_bytes([7; 32]));
+        let key = tenant.key("ann", keyring, "db.data");
+        let [own, _] = [keyring, other].map(|keyring| {
+            let (scope, text) = (Scope::Keyring(keyring), permits::FOR_OWNERS.to_owned());
+            tenant.sign("ann", &Body::SetPolicy(NewPolicy { scope, text }))
+        });
+        let held = FetchedDocument::unread(tenant.document);
+        let mut part = PartialTenant::of_document(FetchedTenant { held, doors: Vec::new() });
+        let (proposals, mut machine) = (part.undecided().expect("the proposals"), MachineExcerpt::unknown("join:db"));
+        machine.keys.insert(key);
+        let named = about(&machine, &mut part, &proposals).expect("a list");
+        assert_eq!((proposals.proposals.len(), Vec::from_iter(named.iter().map(|one| one.statement))), (2, vec![own]));
     }
 }
