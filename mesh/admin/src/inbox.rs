@@ -120,7 +120,7 @@ pub struct Proposal {
     is_outline: bool,
 }
 
-/// What an inbox has of each proposal.
+/// The level of detail of an inbox's proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Depth {
     Sentence,

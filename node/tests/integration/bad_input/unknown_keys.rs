@@ -100,20 +100,24 @@ fn an_unknown_key_and_a_forbidden_one_look_the_same_and_take_the_same_time() {
 }
 
 #[test]
-fn the_larger_side_of_a_partition_refuses_no_key_finally_to_an_enrolled_machine() {
+fn neither_side_of_a_partition_refuses_a_key_finally_to_an_enrolled_machine() {
     let mut mesh = Mesh::of(5);
     let mut acme = Acme::begin(&mesh);
     let (stranger, elsewhere, unknown) = (identity(150), identity(151), KeyId::from_bytes([3; 32]));
     acme.tenant.bind(&elsewhere, "i-151", "b");
     mesh.until_equal(&[0, 1, 2, 3, 4], 2);
-    mesh.stop(3);
-    mesh.stop(4);
-    let answer = |who, key, quorum| ask(&mut mesh.raw_session(0, acme.tenant.id, who), &acme, who, key, quorum);
-    for (forbidden, quorum) in [(acme.leased.key, false), (acme.blind.key, true)] {
-        let said = eventually("an answer that is not final", || {
-            Some(answer(&elsewhere, unknown, quorum)).filter(|said| said.error().code == Code::Unavailable)
-        });
-        assert_eq!(said.bytes(), answer(&elsewhere, forbidden, quorum).bytes());
-        assert_eq!(answer(&stranger, unknown, quorum).error().code, Code::Refused);
+    // The first node is on the larger side, and then on the smaller one.
+    for stopped in [[3, 4], [1, 2]] {
+        for node in stopped {
+            mesh.stop(node);
+        }
+        let answer = |who, key, quorum| ask(&mut mesh.raw_session(0, acme.tenant.id, who), &acme, who, key, quorum);
+        for (forbidden, quorum) in [(acme.leased.key, false), (acme.blind.key, true)] {
+            let said = eventually("an answer that is not final", || {
+                Some(answer(&elsewhere, unknown, quorum)).filter(|said| said.error().code == Code::Unavailable)
+            });
+            assert_eq!(said.bytes(), answer(&elsewhere, forbidden, quorum).bytes());
+            assert_eq!(answer(&stranger, unknown, quorum).error().code, Code::Refused);
+        }
     }
 }

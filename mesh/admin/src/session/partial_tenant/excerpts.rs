@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_steps_in_an_excerpt_must_be_those_of_the_change() {
+    fn the_steps_in_an_excerpt_must_lead_to_its_proposal() {
         let mut tenant = rival_tests::tenant();
         let quota = Body::SetQuota(Quota { scope: Scope::Tenant, keys: Some(9) });
         let steps = vec![quota, rival_tests::policy("forbid")];

@@ -204,7 +204,7 @@ fn a_request_with_several_items_gets_no_spare_custodian() {
     assert!(matches!(&several, Next::Query(custodians) if custodians.len() == 2), "{several:?}");
 }
 
-/// Returns what a collection for a gateway's task does next after so many answers.
+/// Returns what a collection for a gateway's task does next after this many answers.
 fn after_answers(task: GatewayTask, answers: usize) -> Next<QuorumReleased> {
     let mut collector = start_for_gateway(task);
     assert_eq!(collector.next(Duration::ZERO), Next::Query(nodes(&["n1", "n3", "n5"])));
