@@ -78,6 +78,7 @@ fn dependencies_point_one_way() {
         ("access", &["opening", "client"]),
         ("agent", &["access", "manual"]),
         ("gateway", &["agent", "fetcher"]),
+        ("csi", &["gateway"]),
         ("server", &["entries", "fetcher"]),
         ("cli", &["admin", "server", "manual"]),
         ("sim", &["admin", "access"]),

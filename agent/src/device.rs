@@ -239,7 +239,7 @@ fn file_user(path: &Path) -> Option<String> {
 }
 
 /// Decodes the octal escapes in the kernel's tables (`\040` for a space).
-pub(crate) fn unescape(text: &str) -> String {
+pub fn unescape(text: &str) -> String {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, tail @ ..] = rest {

@@ -10,6 +10,7 @@ use std::path::Path;
 
 use data_encoding::HEXLOWER;
 use keymesh_access::{CheckedKey, NewSlot, Opening, Reading};
+use keymesh_client::data_key::DataKey;
 use keymesh_client::recovery::Passphrase;
 use keymesh_wire::time::Millis;
 
@@ -42,6 +43,32 @@ pub fn format_checked(
     token: &Token,
 ) -> Result<CheckedHeader, VolumeError> {
     CheckedHeader::create(cryptsetup, volume, memory, got.key(), token)
+}
+
+/// A key that a gateway has returned with the confirmation that it is in the tenant's backup.
+#[derive(Debug)]
+pub struct ConfirmedKey(DataKey);
+
+impl ConfirmedKey {
+    /// Returns the key if the gateway's answer has that confirmation.
+    pub fn from_answer(key: DataKey, is_confirmed: bool) -> Option<Self> {
+        is_confirmed.then_some(Self(key))
+    }
+
+    pub fn key(&self) -> &DataKey {
+        &self.0
+    }
+}
+
+/// Creates a volume for `keymesh-csi` with [`CheckedHeader::create_for_gateway`].
+pub fn format_for_gateway(
+    cryptsetup: &Cryptsetup,
+    volume: &Path,
+    memory: &Path,
+    key: &ConfirmedKey,
+    token: &serde_json::Value,
+) -> Result<(), VolumeError> {
+    CheckedHeader::create_for_gateway(cryptsetup, volume, memory, &key.0, token)
 }
 
 /// Encrypts an image with [`Image::encrypt`].

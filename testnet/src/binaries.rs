@@ -82,13 +82,15 @@ impl Binaries {
         })
     }
 
-    /// Returns the path of `keymesh-appliance`, which only one scenario needs. Builds it if the others were built here.
-    pub(crate) fn appliance(&self) -> Result<PathBuf, TestnetError> {
-        const NAME: &str = "keymesh-appliance";
+    /// Returns the path of a package's program that few tests need. Builds it if the others were built here.
+    ///
+    /// # Errors
+    /// [`TestnetError::Build`].
+    pub fn of_package(&self, name: &str) -> Result<PathBuf, TestnetError> {
         if self.are_built_here {
-            cargo_build(&[NAME])?;
+            cargo_build(&[name])?;
         }
-        Ok(self.keymesh.with_file_name(NAME))
+        Ok(self.keymesh.with_file_name(name))
     }
 
     /// Uses the programs in `folder`.

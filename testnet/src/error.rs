@@ -109,6 +109,12 @@ impl TestnetError {
     }
 }
 
+impl From<tonic::Status> for TestnetError {
+    fn from(status: tonic::Status) -> Self {
+        Self::Unexpected(format!("a call failed ({:?}): {}", status.code(), status.message()))
+    }
+}
+
 impl From<ClientError> for TestnetError {
     fn from(error: ClientError) -> Self {
         Self::Client(Box::new(error))

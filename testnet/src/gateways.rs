@@ -109,6 +109,11 @@ impl GatewayMachine {
         Ok(())
     }
 
+    /// Kills the gateway.
+    pub(crate) fn stop(&mut self) {
+        self.process = None;
+    }
+
     /// Waits until `/healthz` has this status.
     ///
     /// # Errors
@@ -123,9 +128,7 @@ impl GatewayMachine {
     /// # Errors
     /// [`TestnetError::NoProgram`], [`TestnetError::Io`].
     pub fn spawn(&mut self, net: &Testnet, kms_client: &str, variables: &[(&str, &str)]) -> Result<(), TestnetError> {
-        if let Some(mut running) = self.process.take() {
-            running.kill();
-        }
+        self.stop();
         let program = &net.binaries.gateway;
         if !program.is_file() {
             return Err(TestnetError::NoProgram { program: "keymesh-gateway", path: program.clone() });

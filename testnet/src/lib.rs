@@ -13,12 +13,14 @@
 //! | How are machines booted? | [`guest`] |
 //! | How are planned meshes tested? | [`planned`], with the answers in `testnet/plans/` |
 //! | How do scenarios use gateways? | [`clients`], [`protocols`]; real clients in `testnet/clients/run.sh` |
+//! | What surrounds `keymesh-csi` in tests? | [`csi`] |
 //! | How is the web console tested in a browser? | `testnet/browser/run.sh` |
 //! | Where are the commands of the manual run? | `testnet/tests/integration/manual.rs` |
 
 pub mod binaries;
 pub mod clients;
 pub mod clock;
+pub mod csi;
 pub mod demo;
 pub mod epochs;
 pub mod error;

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 use std::{env, fs};
 
 use crate::binaries::{target_folder, workspace};
 use crate::error::TestnetError;
+use crate::tool::Tool;
 
 /// Returns the directory in which packages are unpacked for a user other than root. `.ci/runner` names it, and adds its
 /// programs to the search path.
@@ -84,6 +86,22 @@ pub fn unpacked(program: &'static str, package: &'static str) -> Result<PathBuf,
         let _ = fs::rename(work.path().join("unpacked"), &folder);
     }
     unpacked().ok_or(TestnetError::Missing { program, package })
+}
+
+/// Returns the path of `program` in a package of conda-forge, such as `etcd=3.4.16`. Installs it next to the built programs first.
+///
+/// # Errors
+/// [`TestnetError`] if micromamba is missing or fails.
+pub(crate) fn from_conda(program: &str, package: &str) -> Result<PathBuf, TestnetError> {
+    let prefix = workspace().join("target/conda").join(package.replace('=', "-"));
+    let path = prefix.join("bin").join(program);
+    if !path.exists() {
+        let installer = Tool::new("micromamba".as_ref(), "/dev/null".as_ref()).within(Duration::from_secs(900));
+        installer
+            .with(["create", "-q", "-y", "--override-channels", "-c", "conda-forge", package, "-p"])
+            .json([&prefix])?;
+    }
+    Ok(path)
 }
 
 /// Updates the package lists once, because outdated ones contain download addresses that no longer exist.

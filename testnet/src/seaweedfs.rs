@@ -7,7 +7,6 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use crate::binaries::workspace;
 use crate::error::TestnetError;
 use crate::imitated_store::WRITER;
 use crate::ports;
@@ -121,17 +120,8 @@ fn succeeds(command: &mut Command) -> bool {
 
 /// Returns the program `weed`. Debian has no package with it, so this installs it from conda-forge if necessary.
 fn program() -> Result<PathBuf, TestnetError> {
-    let prefix = workspace().join("target/seaweedfs");
-    let installed = prefix.join("bin/weed");
-    if succeeds(Command::new("weed").arg("version")) {
-        return Ok("weed".into());
-    }
-    let mut install = Command::new("micromamba");
-    install.args(["create", "-y", "-q", "-c", "conda-forge", "seaweedfs", "-p"]).arg(&prefix);
-    match installed.is_file() || succeeds(&mut install) {
-        true => Ok(installed),
-        false => Err(TestnetError::Unexpected(
-            "`weed` is missing; install SeaweedFS, or micromamba, which can fetch it".into(),
-        )),
+    match succeeds(Command::new("weed").arg("version")) {
+        true => Ok("weed".into()),
+        false => crate::packages::from_conda("weed", "seaweedfs"),
     }
 }

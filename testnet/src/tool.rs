@@ -161,6 +161,21 @@ impl Tool {
         self.run(arguments)?.done()
     }
 
+    /// Runs the program, which must succeed, and returns what it prints.
+    pub(crate) fn text<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Result<String, TestnetError> {
+        let answer = self.run(arguments)?;
+        answer
+            .was_sent()
+            .then(|| String::from_utf8_lossy(&answer.stdout).trim().to_owned())
+            .ok_or_else(|| answer.failed())
+    }
+
+    /// Returns the program and its options as a line for a shell.
+    pub(crate) fn line(&self) -> String {
+        let words = std::iter::once(self.program.as_os_str()).chain(self.options.iter().map(OsString::as_os_str));
+        Vec::from_iter(words.map(|word| shell_word(&word.to_string_lossy()))).join(" ")
+    }
+
     // The transcript is a convenience, so ignore errors.
     fn note(&self, line: &str, ended: &str, took: Duration) {
         if let Ok(mut file) = OpenOptions::new().create(true).append(true).open(&self.transcript) {

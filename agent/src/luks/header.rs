@@ -110,7 +110,7 @@ impl Header {
     }
 
     /// Returns the tokens of one type, with their numbers.
-    pub(crate) fn tokens_of(&self, kind: &str) -> impl Iterator<Item = (u8, &Value)> {
+    pub fn tokens_of(&self, kind: &str) -> impl Iterator<Item = (u8, &Value)> {
         let is = move |token: &Value| token.get("type").is_some_and(|found| found == kind);
         self.tokens.iter().filter(move |(_, token)| is(token)).map(|(number, token)| (*number, token))
     }

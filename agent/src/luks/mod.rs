@@ -101,6 +101,12 @@ pub struct Activation {
     pub discard: bool,
 }
 
+impl Activation {
+    fn options(self) -> impl Iterator<Item = &'static str> {
+        [self.read_only.then_some("--readonly"), self.discard.then_some("--allow-discards")].into_iter().flatten()
+    }
+}
+
 /// The `cryptsetup` of this machine.
 #[derive(Debug, Clone)]
 pub struct Cryptsetup {
@@ -141,7 +147,16 @@ impl Cryptsetup {
     /// # Errors
     /// [`LuksError`].
     pub fn format(&self, volume: &Path, key: &DataKey) -> Result<(), LuksError> {
-        let subsystem = format!("--subsystem={UNFINISHED}");
+        self.format_in(UNFINISHED, volume, key)
+    }
+
+    /// Like [`Cryptsetup::format`], without the mark. Use it only for a header that is written to its disk later.
+    pub(crate) fn format_finished(&self, volume: &Path, key: &DataKey) -> Result<(), LuksError> {
+        self.format_in("", volume, key)
+    }
+
+    fn format_in(&self, subsystem: &str, volume: &Path, key: &DataKey) -> Result<(), LuksError> {
+        let subsystem = format!("--subsystem={subsystem}");
         let mut command = self.command("luksFormat");
         command.arg(subsystem).args(["--batch-mode", "--type=luks2", "--cipher=aes-xts-plain64", "--key-size=512"]);
         command.args(sectors::for_new_volume(volume).map(|bytes| format!("--sector-size={bytes}")));
@@ -443,7 +458,7 @@ impl Cryptsetup {
         how: Activation,
     ) -> Result<(), LuksError> {
         let mut command = self.opening(Some(token), slot);
-        command.args(how.read_only.then_some("--readonly")).args(how.discard.then_some("--allow-discards"));
+        command.args(how.options());
         command.arg("--").arg(volume).arg(name);
         self.run("open", volume, &mut command, Some(credential))?;
         Ok(())
@@ -462,6 +477,28 @@ impl Cryptsetup {
         command.arg("--header").arg(header).args(name.is_none().then_some("--test-passphrase"));
         command.arg("--").arg(volume).args(name);
         self.run("open", volume, &mut command, Some(&key.into())).map(drop)
+    }
+
+    /// Like [`Cryptsetup::open_with_header`]. The key stays in the mapping's table, where a later resize finds it.
+    pub(crate) fn open_without_keyring(
+        &self,
+        volume: &Path,
+        header: &Path,
+        name: &str,
+        key: &DataKey,
+        how: Activation,
+    ) -> Result<(), LuksError> {
+        let mut command = self.opening(None, None);
+        command.arg("--disable-keyring").args(how.options()).arg("--header").arg(header);
+        command.arg("--").arg(volume).arg(name);
+        self.run("open", volume, &mut command, Some(&key.into())).map(drop)
+    }
+
+    /// Extends a volume that [`Cryptsetup::open_without_keyring`] has opened.
+    pub(crate) fn resize_without_keyring(&self, header: &Path, name: &str) -> Result<(), LuksError> {
+        let mut command = self.command("resize");
+        command.args(["--disable-keyring", "--header"]).arg(header).arg("--").arg(name);
+        self.run("resize", Path::new(name), &mut command, None).map(drop)
     }
 
     /// Returns a header's metadata as `cryptsetup` reads it. This needs version 2.4.

@@ -7,15 +7,15 @@
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::data_key::DataKey;
 use serde_json::Value;
 
+use super::header_copy::{HeaderCopy, copy_range};
 use super::make::{self, HEADER};
-use super::{MIN_BYTES, Terms, Token, VolumeError, read_token, sectors};
+use super::{MIN_BYTES, Terms, Token, VolumeError, first_use, read_token, sectors};
 use crate::device;
 use crate::luks::header::{Header, HeaderError};
 use crate::luks::marks::KEY_CIPHER;
@@ -25,7 +25,7 @@ const CIPHER: &str = "aes-xts-plain64";
 const KEY_BYTES: u64 = 64;
 
 /// The length of both copies of a new header's metadata, which precede the key slots.
-const METADATA: u64 = 32 * 1024;
+pub const METADATA: u64 = 32 * 1024;
 
 /// A header in memory that has passed the check.
 #[derive(Debug)]
@@ -41,7 +41,7 @@ impl CheckedHeader {
     /// [`VolumeError::Unfit`] if the header has anything that the agent does not write.
     pub fn read(cryptsetup: &Cryptsetup, volume: &Path, memory: &Path) -> Result<Self, VolumeError> {
         let (header, mut copy) = Self::blank(volume, memory)?;
-        let copied = File::open(volume).and_then(|disk| io::copy(&mut disk.take(HEADER), &mut copy));
+        let copied = File::open(volume).and_then(|disk| io::copy(&mut disk.take(used(volume)), &mut copy));
         copied.map_err(header.failed("copy the header of"))?;
         // Two parsers, or the two copies of the metadata, could disagree. So check what `cryptsetup` itself sees.
         cryptsetup.header(header.copy.path()).map_err(|error| error.with_path(volume))?;
@@ -73,16 +73,90 @@ impl CheckedHeader {
         if !is_empty(volume)? {
             return Err(VolumeError::Exists { volume: volume.to_owned(), what: "was created in the meantime" });
         }
-        let install = || {
-            let (disk, mut bytes) = (File::options().write(true).open(volume)?, vec![0; HEADER as usize]);
-            File::open(header.copy.path())?.read_exact(&mut bytes)?;
-            let (metadata, slots) = bytes.split_at(METADATA as usize);
-            // The disk counts as a volume only when its key slots are complete.
-            disk.write_all_at(slots, METADATA).and_then(|()| disk.sync_all())?;
-            disk.write_all_at(metadata, 0).and_then(|()| disk.sync_all())
-        };
-        install().map_err(header.failed("write the header of"))?;
-        Ok(header)
+        header.install().map(|()| header)
+    }
+
+    /// Like [`CheckedHeader::create`], for a key that a gateway stores, which `token` names. The header has one key slot, and the mark
+    /// of [`first_use`]. The caller has found that the volume contains no data.
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    #[allow(clippy::disallowed_methods)] // Only `key_use` leads here.
+    pub(crate) fn create_for_gateway(
+        cryptsetup: &Cryptsetup,
+        volume: &Path,
+        memory: &Path,
+        key: &DataKey,
+        token: &Value,
+    ) -> Result<(), VolumeError> {
+        let (header, _) = Self::blank(volume, memory)?;
+        header.edit(|at| {
+            cryptsetup.format_finished(at, key)?;
+            [token, &first_use::token()].into_iter().try_for_each(|token| cryptsetup.import_token(at, token))
+        })?;
+        if Header::read(volume).is_ok() {
+            return Err(VolumeError::Exists { volume: volume.to_owned(), what: "was created in the meantime" });
+        }
+        header.install()
+    }
+
+    /// Returns the metadata that has passed the check, with later changes.
+    ///
+    /// # Errors
+    /// [`VolumeError::Luks`].
+    pub fn metadata(&self, cryptsetup: &Cryptsetup) -> Result<Header, VolumeError> {
+        self.edit(|at| cryptsetup.header(at))
+    }
+
+    /// Reads what is needed to rebuild this header, if `key` opens its first key slot.
+    ///
+    /// # Errors
+    /// As [`HeaderCopy::read_by`].
+    pub fn to_copy(&self, cryptsetup: &Cryptsetup, key: &DataKey) -> Result<HeaderCopy, VolumeError> {
+        let read = HeaderCopy::read_by(cryptsetup, self.copy.path(), &key.into(), 0);
+        let mut copy = read.map_err(|error| error.with_path(&self.volume))?;
+        copy.facts.path.clear();
+        Ok(copy)
+    }
+
+    /// Removes the mark of [`first_use`]. When this returns, that is on the disk.
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    pub fn end_first_use(&self, cryptsetup: &Cryptsetup) -> Result<(), VolumeError> {
+        first_use::unmark(cryptsetup, self.copy.path()).map_err(|error| error.with_path(&self.volume))?;
+        self.write_back(&[])
+    }
+
+    /// Replaces the token with this number. When this returns, that is on the disk.
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    pub fn replace_token(&self, cryptsetup: &Cryptsetup, number: u8, token: &Value) -> Result<(), VolumeError> {
+        self.edit(|at| cryptsetup.replace_token(at, number, token))?;
+        self.write_back(&[])
+    }
+
+    /// Opens the volume as `/dev/mapper/NAME`, so that [`CheckedHeader::resize`] needs no key.
+    ///
+    /// # Errors
+    /// [`LuksError`].
+    pub fn open_resizable(
+        &self,
+        cryptsetup: &Cryptsetup,
+        name: &str,
+        key: &DataKey,
+        how: Activation,
+    ) -> Result<(), LuksError> {
+        cryptsetup.open_without_keyring(&self.volume, self.copy.path(), name, key, how)
+    }
+
+    /// Extends `/dev/mapper/NAME` to the size of its device.
+    ///
+    /// # Errors
+    /// [`LuksError`].
+    pub fn resize(&self, cryptsetup: &Cryptsetup, name: &str) -> Result<(), LuksError> {
+        cryptsetup.resize_without_keyring(self.copy.path(), name)
     }
 
     /// Returns the header's token. Anyone with access to the disk can have written it.
@@ -110,6 +184,26 @@ impl CheckedHeader {
         cryptsetup.open_with_header(&self.volume, self.copy.path(), name, key)
     }
 
+    /// Runs `cryptsetup` on the copy. Errors name the volume.
+    fn edit<T>(&self, run: impl FnOnce(&Path) -> Result<T, LuksError>) -> Result<T, VolumeError> {
+        Ok(run(self.copy.path()).map_err(|error| error.with_path(&self.volume))?)
+    }
+
+    /// Writes a new header to the volume, which counts as one only when its key slots are complete.
+    fn install(&self) -> Result<(), VolumeError> {
+        self.write_back(&[(METADATA, used(self.copy.path()))])
+    }
+
+    /// Writes these parts from start to end, and then both copies of the metadata. An interruption damages at most one of them.
+    fn write_back(&self, first: &[(u64, u64)]) -> Result<(), VolumeError> {
+        let write = || {
+            let (copy, disk) = (File::open(self.copy.path())?, File::options().write(true).open(&self.volume)?);
+            let mut parts = first.iter().chain(&[(0, METADATA / 2), (METADATA / 2, METADATA)]);
+            parts.try_for_each(|(start, end)| copy_range(&copy, &disk, *start..*end))
+        };
+        write().map_err(self.failed("write the header of"))
+    }
+
     /// Creates a sparse file of the volume's size, because `cryptsetup` chooses and checks the size of sectors by it.
     fn blank(volume: &Path, memory: &Path) -> Result<(Self, File), VolumeError> {
         let failed = |doing| move |source| VolumeError::Io { volume: volume.to_owned(), doing, source };
@@ -131,6 +225,11 @@ impl CheckedHeader {
     fn unfit(&self, what: String) -> VolumeError {
         VolumeError::Unfit { volume: self.volume.clone(), what: what.into() }
     }
+}
+
+/// Returns the length of the part of a header that is in use. A false length only makes the key slots unusable.
+fn used(volume: &Path) -> u64 {
+    Header::read(volume).map_or(HEADER, |header| header.used().clamp(METADATA, HEADER))
 }
 
 /// Returns true if `volume` is empty, and false if it has a LUKS header.

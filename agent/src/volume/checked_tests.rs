@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 
 use serde_json::json;
 use sha2::{Digest as _, Sha256};

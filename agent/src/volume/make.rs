@@ -26,7 +26,7 @@ use crate::{device, space};
 pub(crate) const MIN_BYTES: u64 = 17 * 1024 * 1024;
 
 /// Size of a new volume's header, with the area for key slots.
-pub(super) const HEADER: u64 = 16 * 1024 * 1024;
+pub const HEADER: u64 = 16 * 1024 * 1024;
 
 /// The key slot of a new volume for the key as text. Slot 0 is for the key's bytes.
 const TEXT_SLOT: u8 = 1;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`make`] | creates a volume without overwriting data |
 //! | [`first_use`] | the `keymesh-first-use` token: the volume still needs its file system |
+//! | [`file_system`] | makes that file system |
 //! | [`disk`] | refuses members of a RAID and disks that are too short |
 //! | [`sectors`] | fits the size of a grown device to the volume's sectors |
 //! | [`token`] | the `keymesh` token: the key and the nodes to query |
@@ -24,6 +25,7 @@ pub mod checked;
 pub mod disk;
 pub mod disk_secret;
 mod error;
+pub mod file_system;
 pub mod first_use;
 pub mod header_copy;
 pub mod key_slots;

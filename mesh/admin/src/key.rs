@@ -5,6 +5,7 @@
 
 pub mod adopt;
 pub mod assign;
+pub mod compare;
 pub mod deleted;
 mod destroy_many;
 mod end_version;

@@ -54,8 +54,12 @@ impl DiskName {
             };
             starts.iter().find_map(|start| text.strip_prefix(start)).unwrap_or(text)
         });
-        let is_link = text.starts_with("/dev/disk/") && is_plain(text, "/._-:+");
-        Self::in_cloud(provider, name).or_else(|error| if is_link { Ok(Self(text.into())) } else { Err(error) })
+        Self::in_cloud(provider, name).or_else(|error| Self::link(text).ok_or(error))
+    }
+
+    /// Reads a link in `/dev/disk`.
+    pub fn link(text: &str) -> Option<Self> {
+        (text.starts_with("/dev/disk/") && is_plain(text, "/._-:+")).then(|| Self(text.into()))
     }
 
     fn in_cloud(provider: &str, name: &str) -> Result<Self, String> {

@@ -8,6 +8,7 @@
 
 mod client_secret;
 mod login;
+pub mod names;
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};

@@ -60,3 +60,4 @@ pub mod time;
 pub mod token;
 pub mod toml_file;
 pub mod tpm;
+pub mod volumes;

@@ -27,7 +27,7 @@ pub(crate) struct ClientAddress(pub SocketAddr);
 
 /// A protocol whose requests a router answers.
 #[derive(Debug, Clone)]
-pub(crate) struct HttpProtocol(Router);
+pub struct HttpProtocol(Router);
 
 impl HttpProtocol {
     pub fn new(router: Router) -> Self {

@@ -15,6 +15,7 @@ pub mod authority;
 pub mod cipher;
 pub mod config;
 pub mod gateway;
+pub mod grpc;
 pub mod http;
 pub mod kmip;
 pub mod kms2;
@@ -26,11 +27,13 @@ pub mod mesh;
 pub mod metrics;
 pub mod monitoring;
 pub mod service;
+pub mod swap;
 pub mod tang;
 pub mod tls;
 mod unknown_clients;
 pub mod unseal;
 pub mod vault;
+pub mod wiping;
 pub mod xks;
 
 // For the fake node, whose file other crates share.

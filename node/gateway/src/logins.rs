@@ -15,7 +15,9 @@ use keymesh_wire::gateway::{LOGIN_DURATION, LoginTerms, TokenLogin};
 use keymesh_wire::ids::TenantId;
 use keymesh_wire::sign::Identity;
 use keymesh_wire::time::Millis;
-use keymesh_wire::token::{KEYS_LIFETIME, KeysByAddress, TokenError, Verifier};
+use keymesh_wire::token::{KEYS_LIFETIME, KeysByAddress, TokenError, Verifier, clip};
+use keymesh_wire::volumes::{self, Pod};
+use serde_json::Value;
 use tokio::sync::watch;
 
 use crate::service::{CallerSession, KeyService, RegisteredClient};
@@ -132,8 +134,21 @@ impl ClientLogin {
             now: wall(),
             tolerance: CLOCK_TOLERANCE,
         };
-        let claims = verifier.verify(tokens, token, audience, *max_age)?;
-        Ok(TokenLogin::new(&self.rule, issuer.fingerprint(), claims.subject().unwrap_or_default()))
+        // Only this check expands a namespace. Custodians compare the hash of the rule.
+        let (namespace, mut exact) = (self.rule.whole_namespace(), tokens.clone());
+        exact.claims.retain(|claim, _| claim != "sub" || namespace.is_none());
+        let claims = verifier.verify(&exact, token, audience, *max_age)?;
+        let subject = claims.subject().unwrap_or_default();
+        let account = volumes::account(subject);
+        if namespace.is_some() && account.map(|(own, _)| own) != namespace {
+            return Err(TokenError::Claim { claim: "sub".to_owned(), found: claims.subject().map(clip) });
+        }
+        let of_pod = account.filter(|_| self.rule.is_for_volumes()).and_then(|(namespace, account)| {
+            let bound = &claims.read::<Value>().ok()?["kubernetes.io"];
+            let name = |object: &str| bound[object]["name"].as_str().map(str::to_owned);
+            Some(Pod { namespace: namespace.to_owned(), name: name("pod")?, node: name("node") }.subject(account))
+        });
+        Ok(TokenLogin::new(&self.rule, issuer.fingerprint(), of_pod.as_deref().unwrap_or(subject)))
     }
 }
 

@@ -1,8 +1,6 @@
 //! Entry point and command line.
 
 mod import_vault;
-mod swap;
-mod wiping;
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -13,6 +11,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use keymesh_client::known_history::Fingerprint;
 use keymesh_gateway::config::{self, Config, LogLevel};
 use keymesh_gateway::gateway::{self, GatewayError};
+use keymesh_gateway::{swap, wiping};
 use keymesh_manual::guesses::Guesses;
 use keymesh_manual::{Shell, version};
 use keymesh_wire::suite::LEVEL;

@@ -465,6 +465,11 @@ impl KeyService for MemoryService {
         }))
     }
 
+    fn find_unless_reserved<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>> {
+        let is_reserved = self.lock().reserved.iter().any(|object| object.name == name);
+        if is_reserved { reply(Err(ServiceError::NameReserved)) } else { self.find(caller, name) }
+    }
+
     fn list<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
         reply(self.begin("list", &caller.client.name, caller).map(|state| {
             let mut objects: Vec<_> = state.objects_of(caller).cloned().map(Arc::new).collect();
@@ -530,6 +535,10 @@ impl KeyService for MemoryService {
             let (version, value) = state.object(caller, key)?.ensure_active()?.version(version)?;
             Ok(Value { version, bytes: SecretBytes::copy_of(value.expose_secret()) })
         }))
+    }
+
+    fn confirm<'a>(&'a self, caller: &'a Caller, key: KeyId, version: VersionId) -> Reply<'a, ()> {
+        reply(self.begin("confirm", format!("{key} {version}"), caller).map(drop))
     }
 
     fn set_state<'a>(&'a self, caller: &'a Caller, key: KeyId, new: KeyState) -> Reply<'a, ()> {

@@ -8,7 +8,7 @@
 //! | Can clients read? | `health.rs` |
 //! | Is a client near its hourly limit? | `hourly_use.rs` |
 //! | What does each operation check and do? | `operations.rs` |
-//! | What is in a keyring? | `objects.rs`, `stored.rs`, `survey.rs`, `names.rs` |
+//! | What is in a keyring? | `objects.rs`, `stored.rs`, `survey.rs` |
 //! | How does it change, and what is the outcome of a change? | `creations.rs`, `changes.rs`; `parents.rs`, `submissions.rs` |
 //! | Is a version in a backup? | `backups.rs` |
 //! | Which key encrypts attributes? | `records.rs`, `index_keys.rs` |
@@ -33,7 +33,6 @@ mod error;
 mod health;
 mod hourly_use;
 mod index_keys;
-mod names;
 mod objects;
 mod openings;
 mod operations;
@@ -251,7 +250,11 @@ impl KeyService for MeshService {
     }
 
     fn find<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>> {
-        Box::pin(self.in_turn(self.find_for(caller, name)))
+        Box::pin(self.in_turn(self.find_for(caller, name, Ok(None))))
+    }
+
+    fn find_unless_reserved<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>> {
+        Box::pin(self.in_turn(self.find_for(caller, name, Err(ServiceError::NameReserved))))
     }
 
     fn list<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
@@ -291,6 +294,10 @@ impl KeyService for MeshService {
 
     fn read<'a>(&'a self, caller: &'a Caller, key: KeyId, version: Option<VersionId>) -> Reply<'a, Value> {
         Box::pin(self.in_turn(self.read_for(caller, key, version)))
+    }
+
+    fn confirm<'a>(&'a self, caller: &'a Caller, key: KeyId, version: VersionId) -> Reply<'a, ()> {
+        Box::pin(self.confirm_for(caller, key, version))
     }
 
     fn set_state<'a>(&'a self, caller: &'a Caller, key: KeyId, state: KeyState) -> Reply<'a, ()> {

@@ -128,6 +128,10 @@ impl<S: KeyService> KeyService for MeteredService<S> {
         self.counted(caller, self.service.find(caller, name))
     }
 
+    fn find_unless_reserved<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>> {
+        self.counted(caller, self.service.find_unless_reserved(caller, name))
+    }
+
     fn list<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>> {
         self.counted(caller, self.service.list(caller))
     }
@@ -171,6 +175,10 @@ impl<S: KeyService> KeyService for MeteredService<S> {
 
     fn read<'a>(&'a self, caller: &'a Caller, key: KeyId, version: Option<VersionId>) -> Reply<'a, Value> {
         self.counted(caller, self.service.read(caller, key, version))
+    }
+
+    fn confirm<'a>(&'a self, caller: &'a Caller, key: KeyId, version: VersionId) -> Reply<'a, ()> {
+        self.counted(caller, self.service.confirm(caller, key, version))
     }
 
     fn set_state<'a>(&'a self, caller: &'a Caller, key: KeyId, state: KeyState) -> Reply<'a, ()> {

@@ -373,6 +373,9 @@ pub trait KeyService: Send + Sync + 'static {
     /// Returns the object with exactly this name, as enough custodians know it now.
     fn find<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>>;
 
+    /// Like [`KeyService::find`], but fails with [`ServiceError::NameReserved`] for an object that admins are destroying.
+    fn find_unless_reserved<'a>(&'a self, caller: &'a Caller, name: &'a str) -> Reply<'a, Option<Object>>;
+
     /// Returns all objects that the client may use, ordered by name. They can be a few seconds old, except that a caller
     /// sees all changes that this gateway has made.
     fn list<'a>(&'a self, caller: &'a Caller) -> Reply<'a, Vec<Arc<Object>>>;
@@ -419,6 +422,10 @@ pub trait KeyService: Send + Sync + 'static {
 
     /// Returns a version of an object's value, or the newest that is not foreign.
     fn read<'a>(&'a self, caller: &'a Caller, key: KeyId, version: Option<VersionId>) -> Reply<'a, Value>;
+
+    /// Waits until a version and the object's attributes are in the backup that the tenant requires. Custodians that cannot tell
+    /// never count.
+    fn confirm<'a>(&'a self, caller: &'a Caller, key: KeyId, version: VersionId) -> Reply<'a, ()>;
 
     /// Changes the state of an object. [`KeyState::Destroyed`] hides the object immediately and proposes to erase it, which
     /// admins can endorse.

@@ -35,16 +35,21 @@ impl Family {
 
 /// Returns the archive of a family's system. Builds it first if it does not exist, which takes one or two minutes.
 pub fn archive(family: Family, transcript: &Path) -> Result<PathBuf, TestnetError> {
+    build(family.name(), family.packages(), transcript)
+}
+
+/// Like [`archive`], for a system with another name and other packages.
+pub(super) fn build(name: &str, packages: &str, transcript: &Path) -> Result<PathBuf, TestnetError> {
     let folder = binaries::target_folder().unwrap_or_else(std::env::temp_dir).join("guests");
     fs::create_dir_all(&folder).map_err(TestnetError::io("make", &folder))?;
-    let archive = folder.join(format!("{SUITE}-{EDITION}-{}.tar", family.name()));
+    let archive = folder.join(format!("{SUITE}-{EDITION}-{name}.tar"));
     if archive.exists() {
         return Ok(archive);
     }
-    eprintln!("building a Debian system with {} (only once)", family.name());
+    eprintln!("building the Debian system `{name}` (only once)");
     let draft = archive.with_extension("new.tar");
     let mut line = vec!["--variant=minbase".to_owned(), "--mode=root".to_owned()];
-    line.push(format!("--include={COMMON},{}", family.packages()));
+    line.push(format!("--include={COMMON},{packages}"));
     // Skip syncing, because after a power failure the archive can be rebuilt.
     line.push("--dpkgopt=force-unsafe-io".to_owned());
     line.extend(WITHOUT.iter().map(|path| format!("--dpkgopt=path-exclude={path}")));

@@ -240,10 +240,14 @@ impl CloudMachine {
 
     /// Logs in by SSH as the image's ordinary user. Returns that user's name, as the machine prints it.
     pub fn log_in(&self) -> Result<String, TestnetError> {
-        let options = "-F none -o BatchMode=yes -o IdentityAgent=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -i";
-        let (key, target) = (self.dir.join(SSH_KEY), format!("debian@{ADDRESS}"));
-        let answer = run(&self.transcript, "ssh", options.split(' ').chain([text(&key), &target, "whoami"]))?;
+        let answer = run(&self.transcript, "ssh", self.ssh_options().split(' ').chain(["debian@machine", "whoami"]))?;
         Ok(String::from_utf8_lossy(&answer.stdout).trim().to_owned())
+    }
+
+    /// Returns the options with which SSH reaches the machine, under any name.
+    pub(crate) fn ssh_options(&self) -> String {
+        let options = "-F none -o BatchMode=yes -o IdentityAgent=none -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null";
+        format!("{options} -o HostName={ADDRESS} -i {}", self.dir.join(SSH_KEY).display())
     }
 
     /// Returns the socket of a root shell in the running machine.

@@ -50,9 +50,10 @@ WantedBy=default.target
 "#;
 
 /// Enables the service and creates an initramfs. Packages do not update it later, because an emulated machine needs
-/// minutes for that. Argument: the system's directory.
+/// minutes for that. Arguments: the system's directory, and further commands.
 const PREPARE: &str = r#"
     mount -t proc proc "$0/proc"
+    env -u TMPDIR chroot "$0" sh -ec "$1"
     env -u TMPDIR chroot "$0" sh -ec '
         systemctl enable guest-commands.service
         update-initramfs -c -k "$(ls /lib/modules)"
@@ -84,7 +85,7 @@ base64 /run/output; echo "@$status@"
 pub(crate) struct System {
     kernel: PathBuf,
     initramfs: PathBuf,
-    disk: PathBuf,
+    pub(super) disk: PathBuf,
 }
 
 /// A running machine.
@@ -99,10 +100,20 @@ pub struct Machine {
 impl System {
     /// Installs Debian in `dir`, with these files in `/root`.
     pub fn install(dir: &Path, files: &[PathBuf], transcript: &Path) -> Result<Self, TestnetError> {
+        Self::install_from(&base::archive(Family::InitramfsTools, transcript)?, "", dir, files, transcript)
+    }
+
+    /// Like [`System::install`], from another archive. `commands` run in the system before its first boot.
+    pub(super) fn install_from(
+        archive: &Path,
+        commands: &str,
+        dir: &Path,
+        files: &[PathBuf],
+        transcript: &Path,
+    ) -> Result<Self, TestnetError> {
         let tree = dir.join("tree");
         fs::create_dir_all(&tree).map_err(TestnetError::io("make", &tree))?;
-        let archive = base::archive(Family::InitramfsTools, transcript)?;
-        run(transcript, "tar", ["-C", text(&tree), "-xf", text(&archive)])?;
+        run(transcript, "tar", ["-C", text(&tree), "-xf", text(archive)])?;
         let service = commands_service();
         for (name, content) in [
             ("etc/fstab", "/dev/vda / ext4 defaults 0 0\n"),
@@ -119,7 +130,7 @@ impl System {
             let to = tree.join("root").join(file.file_name().unwrap_or_default());
             fs::copy(file, &to).map_err(TestnetError::io("copy", file))?;
         }
-        run(transcript, "unshare", ["-mn", "sh", "-ec", PREPARE, text(&tree)])?;
+        run(transcript, "unshare", ["-mn", "sh", "-ec", PREPARE, text(&tree), commands])?;
         let system =
             Self { kernel: dir.join("kernel"), initramfs: dir.join("initramfs"), disk: dir.join("system.img") };
         let boot = tree.join("boot");
@@ -164,10 +175,7 @@ impl System {
     fn command(&self, number: u8, dir: &Path, transcript: &Path) -> Result<Command, TestnetError> {
         let empty = dir.join("empty.img");
         run(transcript, "truncate", ["-s", EMPTY, text(&empty)])?;
-        let mut command = Command::new("qemu-system-x86_64");
-        command.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "1", "-m", "1024"]);
-        command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"]);
-        command.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(&self.initramfs).args(["-append", ARGUMENTS]);
+        let mut command = self.emulator("");
         // All machines read the same disk, and each keeps its own changes in a temporary file.
         command.arg("-drive").arg(format!("if=none,id=system,format=raw,snapshot=on,file={}", self.disk.display()));
         command.arg("-drive").arg(format!("if=none,id=empty,format=raw,file={}", empty.display()));
@@ -175,8 +183,17 @@ impl System {
         command.arg("-netdev");
         command.arg(format!("tap,id=net,ifname=guest-{number},script=no,downscript=no,vnet_hdr=off"));
         command.arg("-device").arg(format!("virtio-net-pci,netdev=net,mac=52:54:00:00:00:{number:02x}"));
-        command.args(["-device", "virtio-rng-pci"]);
         Ok(command)
+    }
+
+    /// Returns QEMU's command line without disks and network, with further kernel arguments.
+    pub(super) fn emulator(&self, arguments: &str) -> Command {
+        let mut command = Command::new("qemu-system-x86_64");
+        command.args(["-accel", "tcg,thread=multi", "-cpu", "max", "-smp", "1", "-m", "1024"]);
+        command.args(["-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-device", "virtio-rng-pci"]);
+        command.arg("-kernel").arg(&self.kernel).arg("-initrd").arg(&self.initramfs);
+        command.arg("-append").arg(format!("{ARGUMENTS} {arguments}"));
+        command
     }
 }
 

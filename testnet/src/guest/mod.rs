@@ -10,6 +10,7 @@
 //! - [`machine`] boots the machines.
 //! - [`debian`] boots machines with systemd, which run the commands of the manual.
 //! - [`cloud`] launches machines with user data, and [`cloud_disks`] gives them the disks of a cloud.
+//! - [`worker`] boots workers of Kubernetes.
 //! - [`appliance`] boots the appliance.
 //! - [`waiting`] says what a slow step is waiting for.
 //!
@@ -28,6 +29,7 @@ pub mod machine;
 mod package;
 pub mod plain;
 pub mod waiting;
+pub(crate) mod worker;
 
 use std::ffi::OsStr;
 use std::path::Path;

@@ -3,24 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use axum::http::uri::PathAndQuery;
-use axum::http::{Request, Uri};
-use hyper::client::conn::http2::handshake;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use keymesh_client::system;
 use keymesh_gateway::kms2::messages::{
     DecryptRequest, DecryptResponse, EncryptRequest, EncryptResponse, StatusRequest, StatusResponse,
 };
 use prost::Message;
-use tokio::net::UnixStream;
-use tonic::body::Body;
 use tonic::{Code, Status};
-use tonic_prost::ProstCodec;
 
-use super::{ProtocolClient, RequestError};
-use crate::error::TestnetError;
+use super::{ProtocolClient, RequestError, grpc};
 use crate::search::Needle;
-use crate::testnet::TIMEOUT;
 
 #[derive(Debug)]
 pub struct KmsClient {
@@ -66,37 +57,9 @@ where
     Q: Message + 'static,
     A: Message + Default + 'static,
 {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(TestnetError::io("start a runtime for", socket))?;
-    runtime.block_on(async {
-        // kube-apiserver waits for three seconds. The gateway's tests check that it ends each call before that.
-        let answered = tokio::time::timeout(TIMEOUT, exchange(socket, method, message)).await;
-        answered.unwrap_or_else(|_| {
-            let seconds = TIMEOUT.as_secs();
-            Err(RequestError::unexpected(format!("{method} at {} took more than {seconds} s", socket.display())))
-        })
-    })
-}
-
-async fn exchange<Q, A>(socket: &Path, method: &str, message: Q) -> Result<A, RequestError>
-where
-    Q: Message + 'static,
-    A: Message + Default + 'static,
-{
-    let stream = UnixStream::connect(socket).await.map_err(TestnetError::io("connect to", socket))?;
-    let connected = handshake::<_, _, Body>(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (sender, connection) = connected
-        .map_err(|error| RequestError::unexpected(format!("{} speaks no HTTP/2: {error}", socket.display())))?;
-    tokio::spawn(connection);
-    let channel = tower::service_fn(move |request: Request<Body>| {
-        let mut sender = sender.clone();
-        async move { sender.send_request(request).await }
-    });
-    let mut grpc = tonic::client::Grpc::with_origin(channel, Uri::from_static("http://localhost"));
-    let path = PathAndQuery::try_from(format!("/v2.KeyManagementService/{method}"))
-        .map_err(|error| RequestError::unexpected(format!("{method} is no method: {error}")))?;
-    let answer = grpc.unary(tonic::Request::new(message), path, ProstCodec::<Q, A>::default()).await;
-    answer.map(tonic::Response::into_inner).map_err(|status| failure(method, &status))
+    // kube-apiserver waits for three seconds. The gateway's tests check that it ends each call before that.
+    grpc::call(socket, &format!("/v2.KeyManagementService/{method}"), message)
+        .map_err(|status| failure(method, &status))
 }
 
 fn failure(method: &str, status: &Status) -> RequestError {

@@ -3,6 +3,7 @@
 //! They show that a gateway answers and what custodians permit. The tests in `testnet/clients` use the real programs.
 
 mod connection;
+pub(crate) mod grpc;
 mod kmip;
 mod kms2;
 mod tang;

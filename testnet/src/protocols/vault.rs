@@ -180,7 +180,12 @@ impl VaultClient {
         token.ok_or_else(|| RequestError::unexpected("the login returned no token"))
     }
 
-    fn send(&self, target: (&str, &str), token: Option<&str>, body: Option<&Value>) -> Result<Answer, TestnetError> {
+    pub(crate) fn send(
+        &self,
+        target: (&str, &str),
+        token: Option<&str>,
+        body: Option<&Value>,
+    ) -> Result<Answer, TestnetError> {
         let fields: Vec<(&str, &str)> = token.into_iter().map(|token| ("X-Vault-Token", token)).collect();
         let body = body.map(Value::to_string);
         self.server.send(target, &fields, body.as_deref().map(str::as_bytes))

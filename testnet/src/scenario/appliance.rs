@@ -145,7 +145,7 @@ const BUILT: Step<Appliance> = Step {
     title: "One command builds the appliance, here in two versions",
     run: |scenario, report| {
         let (package, log) = (guest::node_package(&scenario.net)?, scenario.transcript());
-        let program = scenario.net.binaries.appliance()?;
+        let program = scenario.net.binaries.of_package("keymesh-appliance")?;
         let build = Tool::new(&binaries::workspace().join("appliance/build"), &log).within(BUILD);
         let build = build.with(["--package", text(&package), "--program", text(&program)]);
         for version in [FIRST, SECOND] {

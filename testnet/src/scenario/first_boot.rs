@@ -10,6 +10,7 @@ mod roots;
 mod site;
 mod stock_images;
 mod successors;
+mod tickets;
 mod workload;
 
 use std::fs;
@@ -61,6 +62,8 @@ impl ScenarioSteps for FirstBoot {
         reencryption::REENCRYPTION,
         successors::APPROVALS,
         successors::INHERITANCE,
+        tickets::TERRAFORM,
+        tickets::ANSIBLE,
         roots::ROOTS,
         stock_images::DEBIAN,
         stock_images::RHEL,

@@ -45,6 +45,8 @@ pub mod teams;
 pub mod tenant_file;
 pub mod turnover;
 pub mod upgrade;
+pub(crate) mod volumes;
+pub(crate) mod workers;
 
 use crate::error::TestnetError;
 use crate::report::{Runner, Step, StepFailed};
@@ -141,6 +143,8 @@ pub const ALL: &[Scenario] = &[
     Scenario::of::<logins::Logins>(),
     Scenario::of::<tenant_file::TenantFile>(),
     Scenario::of::<pods::Pods>(),
+    Scenario::of::<volumes::Volumes>(),
+    Scenario::of::<workers::Workers>(),
     Scenario::of::<keys_in_memory::KeysInMemory>(),
     Scenario::of::<sealers::Sealers>(),
     Scenario::of::<hardware_root::HardwareRoot>(),

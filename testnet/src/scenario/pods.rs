@@ -7,7 +7,8 @@ use keymesh_clouds::KeyType;
 use super::ScenarioSteps;
 use super::logins::{AUDIENCE, LoginSite};
 use crate::error::{TestnetError, promised};
-use crate::kubernetes::{self, Cluster, ISS};
+use crate::kubernetes::{Cluster, ISS};
+use crate::packages;
 use crate::report::Step;
 use crate::testnet::Testnet;
 use crate::tool::{Answer, Tool};
@@ -44,7 +45,7 @@ impl ScenarioSteps for Pods {
 impl Pods {
     fn vault(&self, gateway: usize, session: &str, line: &str) -> Result<Answer, TestnetError> {
         let (net, gateway) = (&self.site.mesh.net, &self.site.gateways[gateway]);
-        let vault = Tool::new(&kubernetes::programs(net)?.join("vault"), &net.dir.join("logs/vault.log"));
+        let vault = Tool::new(&packages::from_conda("vault", "vault=2.0.1")?, &net.dir.join("logs/vault.log"));
         let variables = [
             ("HOME", net.dir.display().to_string()),
             ("VAULT_ADDR", format!("https://{}", gateway.addresses.vault)),

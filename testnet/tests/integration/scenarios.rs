@@ -52,6 +52,8 @@ const COVERED: &[(&str, &str)] = &[
     ("boot", ".ci/run"),
     ("first-boot", ".ci/run"),
     ("continuous-backup", ".ci/run"),
+    ("volumes", ".ci/run"),
+    ("workers", "testnet/src/scenario/volumes.rs"),
     ("packages", "testnet/tests/integration/quickstart.rs"),
     ("backup-units", "testnet/tests/integration/buckets.rs"),
     ("appliance", "appliance/src/config.rs"),

@@ -1,13 +1,11 @@
 //! Makes the file system in a volume that has the mark of [`first_use`], and removes that mark.
 
-use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use keymesh_agent::device::Fill;
 use keymesh_agent::luks::{Activation, Cryptsetup};
 use keymesh_agent::volume::machine::Machine;
-use keymesh_agent::volume::{first_use, root, slots};
+use keymesh_agent::volume::{file_system, first_use, root, slots};
 use keymesh_client::disks::FileSystem;
 
 use super::declaration::Declaration;
@@ -16,14 +14,10 @@ use super::state;
 use crate::commands::failure::Failure;
 use crate::commands::join::target::History;
 use crate::commands::options::Common;
+use crate::commands::programs;
 use crate::commands::report::path;
 use crate::commands::settings::Settings;
 use crate::commands::volume::opener::Opener;
-use crate::commands::{files, programs};
-
-/// The type and the permissions that `mkfs` gives to the root.
-const DIRECTORY: u32 = libc::S_IFDIR;
-const USUAL_MODE: u32 = 0o755;
 
 /// The label of a file system until its files are copied. Unlike the machine's own record, it moves with the disk.
 const COPYING: &str = "keymesh-copy";
@@ -62,8 +56,10 @@ pub(super) fn complete(
             return Ok(());
         }
         announce("making the file system");
-        make((declared.file_system, content), &opened, declared.mount.path(), &state::folder(&declared.mount.volume()))?;
         let mount = &declared.mount;
+        let label: &[&str] = if content == Content::Copy { &["-L", COPYING] } else { &[] };
+        file_system::make(declared.file_system, &opened, label, mount.path(), &state::folder(&mount.volume()))
+            .map_err(Failure::other)?;
         match content {
             Content::Copy => announce(&format!("copying the files in {mount}")),
             Content::Withheld => state::warn(
@@ -97,63 +93,8 @@ fn is_unused(history: &History, opened: &Path) -> Result<bool, Failure> {
         || Fill::of(opened, 0..u64::MAX).map_err(unread)? != Fill::Data)
 }
 
-/// Makes the file system. Its root gets the owner and the mode of the mount point, which a service may depend on. `folder` is
-/// for temporary files.
-fn make(
-    (kind, content): (FileSystem, Content),
-    opened: &Path,
-    mount_point: &Path,
-    folder: &Path,
-) -> Result<(), Failure> {
-    let (user, group, mode) = fs::metadata(mount_point)
-        .map_or((0, 0, DIRECTORY | USUAL_MODE), |facts| (facts.uid(), facts.gid(), facts.mode()));
-    let prototype = folder.join("prototype");
-    let ((maker, package), device) = (kind.maker(), path(opened));
-    let label: &[&str] = if content == Content::Copy { &["-L", COPYING] } else { &[] };
-    let run_maker = |options: &[&str]| programs::run(maker, package, &[options, label, &[&device]].concat());
-    if kind == FileSystem::Xfs {
-        // Only a prototype file sets them. Its first two lines are unused.
-        let text = format!("-\n0 0\nd--{:03o} {user} {group}\n$\n", mode & 0o777);
-        fs::write(&prototype, text).map_err(|error| files::unwritable(&prototype, &error))?;
-        run_maker(&["-q", "-f", "-p", &path(&prototype)])?;
-    } else {
-        run_maker(&["-q", "-F", "-E", &format!("root_owner={user}:{group}")])?;
-        if mode != DIRECTORY | USUAL_MODE {
-            programs::run("debugfs", package, &["-w", "-R", &format!("set_inode_field / mode 0{mode:o}"), &device])?;
-        }
-    }
-    sync(opened)
-}
-
 fn remove_label(kind: FileSystem, opened: &Path) -> Result<(), Failure> {
     let (program, none) = if kind == FileSystem::Xfs { ("xfs_admin", "--") } else { ("tune2fs", "") };
     programs::run(program, kind.maker().1, &["-L", none, &path(opened)])?;
-    sync(opened)
-}
-
-fn sync(opened: &Path) -> Result<(), Failure> {
-    File::open(opened).and_then(|file| file.sync_all()).map_err(|error| files::unwritable(opened, &error))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-    use std::process::Command;
-
-    use super::*;
-
-    #[test]
-    fn a_private_directory_stays_private() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (folder, volume) = (folder.path(), folder.path().join("volume"));
-        fs::set_permissions(folder, fs::Permissions::from_mode(0o710)).expect("changed");
-        File::create(&volume).and_then(|file| file.set_len(8 << 20)).expect("a file");
-        make((FileSystem::Ext4, Content::Empty), &volume, folder, folder).expect("a file system");
-        let shown = Command::new(programs::find("debugfs", "e2fsprogs").expect("debugfs"))
-            .args(["-R", "stat /"])
-            .arg(&volume)
-            .output();
-        let shown = String::from_utf8_lossy(&shown.expect("it runs").stdout).into_owned();
-        assert!(shown.contains("Type: directory") && shown.contains("Mode:  0710"), "{shown}");
-    }
+    file_system::sync(opened).map_err(Failure::other)
 }

@@ -46,7 +46,7 @@ const PATH_LENGTH: usize = 200;
 pub struct HeaderCopy {
     pub facts: Facts,
     /// The key that encrypts the volume's data.
-    volume_key: SecretBytes,
+    pub volume_key: SecretBytes,
 }
 
 /// The content of a copy besides the volume's own key.
@@ -135,6 +135,32 @@ impl HeaderCopy {
         key: &DataKey,
         token: &Token,
     ) -> Result<(), VolumeError> {
+        self.rebuild_with(cryptsetup, volume, key, |at| complete_volume(cryptsetup, at, key, token))?;
+        let (number, _) = super::read_token(cryptsetup, volume)?;
+        Ok(cryptsetup.test(volume, key, &number)?)
+    }
+
+    /// Like [`HeaderCopy::rebuild`], for a key that a gateway stores, which `token` names.
+    ///
+    /// # Errors
+    /// [`VolumeError`].
+    pub fn rebuild_for_gateway(
+        &self,
+        cryptsetup: &Cryptsetup,
+        volume: &Path,
+        key: &DataKey,
+        token: &serde_json::Value,
+    ) -> Result<(), VolumeError> {
+        self.rebuild_with(cryptsetup, volume, key, |at| Ok(cryptsetup.import_token(at, token)?))
+    }
+
+    fn rebuild_with(
+        &self,
+        cryptsetup: &Cryptsetup,
+        volume: &Path,
+        key: &DataKey,
+        complete: impl FnOnce(&Path) -> Result<(), VolumeError>,
+    ) -> Result<(), VolumeError> {
         let io = |doing| move |source| VolumeError::Io { volume: volume.to_owned(), doing, source };
         let layout = &self.facts.layout;
         let unfit = |what: &'static str| VolumeError::Unfit { volume: volume.to_owned(), what: what.into() };
@@ -144,19 +170,18 @@ impl HeaderCopy {
         let _lock = Lock::of_key_slots(volume)?;
         let (draft, at) = file_in_memory(layout.data_offset + PIECE).map_err(io("build a header for"))?;
         let built = cryptsetup.format_as(&at, layout, &self.volume_key, &key.into()).map_err(VolumeError::from);
-        built.and_then(|()| complete_volume(cryptsetup, &at, key, token)).map_err(|error| error.with_path(volume))?;
+        built.and_then(|()| complete(&at)).map_err(|error| error.with_path(volume))?;
 
         let disk = OpenOptions::new().write(true).open(volume).map_err(io("write to"))?;
         for part in [METADATA..layout.data_offset.min(MAX_HEADER), 0..METADATA] {
             copy_range(&draft, &disk, part).map_err(io("write to"))?;
         }
-        let (number, _) = super::read_token(cryptsetup, volume)?;
-        Ok(cryptsetup.test(volume, key, &number)?)
+        Ok(())
     }
 }
 
 /// Copies a range of bytes to the same place in another file, and syncs that.
-fn copy_range(from: &File, to: &File, range: std::ops::Range<u64>) -> io::Result<()> {
+pub(super) fn copy_range(from: &File, to: &File, range: std::ops::Range<u64>) -> io::Result<()> {
     let mut piece = Vec::new();
     for at in range.clone().step_by(PIECE as usize) {
         piece.resize(PIECE.min(range.end - at) as usize, 0);

@@ -161,7 +161,7 @@ impl Drop for LoopDevice {
 }
 
 /// Runs a program with this input. Errors include its own messages.
-pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+pub fn run(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     run_accepting(&[0], program, arguments, input)
 }
 

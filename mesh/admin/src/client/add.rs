@@ -17,10 +17,10 @@ use keymesh_wire::secret::SecretBytes;
 use super::certificate;
 use super::configuration::Configuration;
 use super::credentials::{self, Issued, WrittenFiles};
-use super::gateways;
 use super::login::{self, LoginOptions};
 use super::place::Place;
 use super::protocols::{defaults, has_own_key, needs_secret};
+use super::{gateways, volumes};
 use crate::error::AdminError;
 use crate::key;
 use crate::plan::{Draft, Plan};
@@ -104,6 +104,13 @@ pub fn plan_for_host(
         Some(rule) => client.credentials = vec![Credential::Login(rule)],
         None => client.credentials.retain(|known| !matches!(known, Credential::Login(_))),
     }
+    if add.operations.is_empty() && known.is_none() && volumes::rule_of(&client).is_some() {
+        client.operations = volumes::OPERATIONS.into();
+    }
+    let neighbours =
+        changes.held.tenant().loaded_clients().get(&place.keyring).into_iter().flat_map(|all| all.values());
+    volumes::check_neighbours(&client, neighbours.map(|other| &other.new))?;
+    volumes::check_keys(&mut changes.held, &client)?;
     add.check_credentials(env, &client, known.is_none())?;
     place.check_root(changes.held.tenant(), client.protocol)?;
     let mut missing_keys = Vec::new();
@@ -189,7 +196,9 @@ fn register(
     let key = known_key.map_or_else(|| client.name.clone(), |key| joined(&key.names));
     let role = client.login().map(|_| format!("{}/{}", place.path, client.name));
     let warnings = client.login().map(|rule| login_warnings(tenant, rule)).unwrap_or_default();
-    let (configuration, instructions) = if let Some(role) = &role {
+    let (configuration, instructions) = if let Some(rule) = volumes::rule_of(&client) {
+        (None, login::for_volumes(rule, &client, &place.path))
+    } else if let Some(role) = &role {
         login::configuration(role, &host)
     } else {
         let settings = issued.settings(&client, &key);
@@ -330,6 +339,8 @@ impl Registration {
             "tokens are for Vault's API; omit --token"
         } else if self.new_secret && protocol == ClientProtocol::KmsV2 {
             "clients of Kubernetes have no secret, because they use the gateway on their own machine; omit --new-secret"
+        } else if self.out.is_some() && volumes::rule_of(client).is_some() {
+            "a client for volumes has no configuration to write; omit --out"
         } else if creates_secret && env.is_json() && self.out.is_none() {
             "with --json, name a file for the secret: --out FILE"
         } else if self.out.is_some() && !creates_secret && needs_secret(client.protocol) && client.login().is_none() {

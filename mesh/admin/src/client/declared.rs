@@ -8,6 +8,7 @@ use keymesh_wire::ids::{KeyringId, PrincipalId};
 
 use super::place::Place;
 use super::protocols::has_own_key;
+use super::volumes;
 use crate::error::AdminError;
 use crate::key;
 use crate::plan::{Draft, Plan};
@@ -71,6 +72,7 @@ impl Client {
             until,
             index: place.index_key(part)?,
         };
+        volumes::check_keys(part, &client)?;
         let mut missing_keys = Vec::from_iter(client.index.is_none().then(|| INDEX_KEY.to_owned()));
         if client.keys.is_empty() && has_own_key(self.protocol) {
             let Some(key) = place.find_key(part, name)? else {

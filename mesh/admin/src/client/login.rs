@@ -2,9 +2,11 @@
 
 use keymesh_wire::body::{ClientProtocol, LoginRule, NewClient};
 use keymesh_wire::time::Millis;
+use keymesh_wire::volumes::AUDIENCE;
 
 use super::add::Registration;
 use super::configuration::Configuration;
+use super::volumes::can_write;
 use crate::error::AdminError;
 use crate::issuer::rule;
 use crate::session::partial_tenant::PartialTenant;
@@ -56,9 +58,12 @@ impl LoginOptions {
             Some(known) => known.tokens.claims.iter().map(|(claim, value)| format!("{claim}={value}")).collect(),
             None => self.claims.clone(),
         };
+        let tokens = rule::parse(part, issuer.ok_or_else(|| missing("--issuer NAME"))?, &claims)?;
+        let is_namespace = tokens.claims.get("sub").is_some_and(|subject| subject.ends_with('*'));
+        let audience = audience.map(|audience| audience.trim()).or(is_namespace.then_some(AUDIENCE));
         let login = LoginRule {
-            tokens: rule::parse(part, issuer.ok_or_else(|| missing("--issuer NAME"))?, &claims)?,
-            audience: audience.ok_or_else(|| missing("--audience TEXT, such as the gateway's name"))?.trim().to_owned(),
+            tokens,
+            audience: audience.ok_or_else(|| missing("--audience TEXT, such as the gateway's name"))?.to_owned(),
             max_age: self.max_age.or(known.map(|known| known.max_age)).unwrap_or(DEFAULT_MAX_AGE),
         };
         login.check().map_err(|error| AdminError::usage(format!("the tokens' {error}")))?;
@@ -74,4 +79,17 @@ pub(super) fn configuration(role: &str, host: &str) -> (Option<Configuration>, S
          the gateway's certificate authority"
     );
     (Some(Configuration::Public(text)), instructions)
+}
+
+/// Says what a client for volumes permits.
+pub(super) fn for_volumes(rule: &LoginRule, client: &NewClient, keyring: &str) -> String {
+    let namespace = rule.whole_namespace().unwrap_or_default();
+    let (what, needs) = match can_write(client) {
+        true => ("create and read", "give this keyring for the namespace"),
+        false => ("read", "fit this keyring"),
+    };
+    format!(
+        "All pods of the Kubernetes namespace {namespace} can {what} the keys of volumes in {keyring}. The setting `keyring` of \
+         keymesh-csi has to {needs}; `keymesh-csi check --namespace {namespace}` tries its login"
+    )
 }

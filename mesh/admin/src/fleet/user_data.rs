@@ -1,4 +1,4 @@
-//! The user data with which a fleet's machines encrypt and mount their disks (`docs/guide/disks.md`).
+//! The user data with which a fleet's machines, or a single one, encrypt and mount their disks (`docs/guide/disks.md`).
 //!
 //! It is a boot hook of cloud-init, which runs at every boot and before the image's services. Waiting there could deadlock the
 //! boot. So it only protects the mount points, and starts a service that installs the agent and declares the disks. Without
@@ -7,16 +7,22 @@
 pub(super) mod advice;
 pub(super) mod existing;
 
+use std::ops::Deref;
+
 use keymesh_client::disks::{
     DiskName, FileSystem, GROWTH_WAITS, MountPoint, NO_GROWTH, ServiceName, UNIT_FOLDERS, UNITS,
 };
-use keymesh_wire::body::{FleetCloud, NewFleet};
+use keymesh_wire::body::NewFleet;
 use keymesh_wire::printable::{is_hidden, shell_word};
+use zeroize::Zeroizing;
 
 use crate::error::AdminError;
 
 /// The size of user data that AWS accepts. The other clouds accept four times as much, or more.
 const AWS_BYTES: usize = 16 * 1024;
+
+/// The clouds whose machines have ids.
+const CLOUDS: [&str; 3] = ["aws", "gcp", "azure"];
 
 /// The start of the hook. `put` replaces a file with its input, so that a power cut leaves the old one or the new one.
 const HOOK: &str = r#"set -eu
@@ -55,7 +61,7 @@ const SETUP: &str = r#"set -eu
 cd /etc/keymesh
 export DEBIAN_FRONTEND=noninteractive
 has() { command -v "$1" > /dev/null; }
-has_agent() { keymesh-agent join --help 2> /dev/null | grep -q -e --grow; }
+has_agent() { keymesh-agent join --help 2> /dev/null | grep -q -e OPTION; }
 debs= rpms=
 need() { $1 || { debs="$debs $2"; rpms="$rpms $3"; }; }
 need 'has cryptsetup' cryptsetup-bin cryptsetup
@@ -90,7 +96,7 @@ const ROOT_IS_ENCRYPTED: &str = "/etc/keymesh/root-encrypted";
 /// The drop-in with that condition.
 const WAITS_FOR_ROOT: &str = "keymesh.root.conf";
 
-/// The disks of a fleet's machines, and the source of their agent.
+/// The disks of machines, and the source of their agent.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Template {
@@ -115,10 +121,62 @@ pub struct Template {
     pub agent_options: Vec<String>,
 }
 
+/// The machines that get user data.
+#[derive(Clone, Copy)]
+enum Reader<'r> {
+    Fleet(&'r NewFleet),
+    /// The machine with this name or id. Its join file has a ticket.
+    Machine(&'r str),
+}
+
+impl<'r> Reader<'r> {
+    /// Returns the cloud whose names for disks the agent knows.
+    fn provider(self) -> Option<&'r str> {
+        match self {
+            Self::Fleet(fleet) => Some(fleet.cloud.provider()),
+            Self::Machine(id) => id.split(':').next().filter(|cloud| id.contains(':') && CLOUDS.contains(cloud)),
+        }
+    }
+
+    /// Returns the name of the join file in `/etc/keymesh`.
+    fn join_file(self) -> String {
+        match self {
+            Self::Fleet(fleet) => format!("{}.join", fleet.name),
+            Self::Machine(_) => "machine.join".to_owned(),
+        }
+    }
+
+    fn title(self) -> String {
+        let what = match self {
+            Self::Fleet(fleet) => format!("a machine in the keymesh fleet {}. It contains no secret", fleet.name),
+            Self::Machine(_) => "one machine with keymesh. It contains a secret ticket".to_owned(),
+        };
+        format!("#cloud-boothook\n#!/bin/sh\n# Encrypts and mounts the disks of {what}.")
+    }
+}
+
 impl Template {
     /// Returns the user data for a fleet with this join file.
     pub(super) fn user_data(&self, fleet: &NewFleet, join_file: &str) -> Result<String, AdminError> {
-        let mut text = format!("{}\n{HOOK}", title(fleet));
+        let (reader, mut text) = (Reader::Fleet(fleet), self.protect(Reader::Fleet(fleet)));
+        text += &put(&format!("/etc/keymesh/{}", reader.join_file()), join_file);
+        text += &put("/etc/keymesh/setup", &self.setup(reader)?);
+        within_limit(reader, text + START)
+    }
+
+    /// Returns the user data for the machine with this name or id. It is as secret as the join file.
+    #[doc(hidden)]
+    pub fn for_machine(&self, machine: &str, join_file: &str) -> Result<Zeroizing<String>, AdminError> {
+        let reader = Reader::Machine(machine);
+        // The directory exists before the mask changes, because other users read the agent's settings there.
+        let start = self.protect(reader) + &put("/etc/keymesh/setup", &self.setup(reader)?) + "umask 077\n";
+        let file = format!("put /etc/keymesh/{} <<'END'\n", reader.join_file());
+        within_limit(reader, Zeroizing::new([&*start, &file, join_file, "END\numask 022\n", START].concat()))
+    }
+
+    /// Returns the start of the hook, which keeps services from writing to the unencrypted disk.
+    fn protect(&self, reader: Reader<'_>) -> String {
+        let mut text = format!("{}\n{HOOK}", reader.title());
         text.extend((!self.services.is_empty()).then(|| self.list_units()));
         text += &if self.encrypts_root { self.hold_for_root() } else { end_holds() };
         for (_, mount) in &self.disks {
@@ -131,9 +189,7 @@ impl Template {
             let (name, drop_in) = mount.drop_in_of_services();
             text.extend(self.put_drop_ins(&name, &drop_in));
         }
-        text += &put(&format!("/etc/keymesh/{}.join", fleet.name), join_file);
-        text += &put("/etc/keymesh/setup", &self.setup(fleet)?);
-        within_limit(fleet, text + START)
+        text
     }
 
     /// Returns the commands that set `units` to the services, and to those that are `PartOf=` one of them. The agent applies the
@@ -165,7 +221,7 @@ impl Template {
     }
 
     /// Returns the script of the service `keymesh-setup`. systemd repeats it until it succeeds.
-    fn setup(&self, fleet: &NewFleet) -> Result<String, AdminError> {
+    fn setup(&self, reader: Reader<'_>) -> Result<String, AdminError> {
         let mut words =
             self.agent_options.iter().chain(self.package.iter().flat_map(|(url, checksum)| [url, checksum]));
         if let Some(word) = words.find(|word| word.chars().any(|letter| letter.is_control() || is_hidden(letter))) {
@@ -176,24 +232,31 @@ impl Template {
             return Err(AdminError::usage(what).hint("leave out --encrypt-root, or the agent's option --evidence"));
         }
         let (maker, its_package) = self.file_system.maker();
-        let mut text = format!("{SETUP}need 'has {maker}' {its_package} {its_package}\n");
+        // An agent without this option would keep a machine's key in a plain file, and not ask.
+        let (option, agent) = match reader {
+            Reader::Fleet(_) => ("--grow", "of 0.5.0 or later"),
+            Reader::Machine(_) => ("--without-tpm", "that is newer than 0.5.0"),
+        };
+        let mut text = format!("{}need 'has {maker}' {its_package} {its_package}\n", SETUP.replace("OPTION", option));
         text.extend(self.encrypts_root.then_some(SETUP_OF_ROOT));
-        if matches!(fleet.cloud, FleetCloud::Aws(_))
-            || self.package.as_ref().is_some_and(|(url, _)| url.starts_with("https"))
-        {
+        if reader.provider() == Some("aws") || self.package.as_ref().is_some_and(|(url, _)| url.starts_with("https")) {
             text += "need 'test -d /etc/pki/ca-trust -o -s /etc/ssl/certs/ca-certificates.crt' ca-certificates ca-certificates\n";
         }
         text.extend(self.package.is_some().then_some("has_agent || need 'has curl' curl curl\n"));
         text += INSTALL;
         text.extend(self.package.iter().map(|(url, checksum)| install_agent(url, checksum)));
-        text += "has_agent || { echo 'this machine has no keymesh-agent of 0.5.0 or later; put one into the image, or name \
-                 one with --package-url' >&2; exit 1; }\n";
-        text.extend(self.encrypts_root.then(|| self.encrypt_root(fleet)));
+        text += &format!(
+            "has_agent || {{ echo 'this machine has no keymesh-agent {agent}; put one into the image, or name one with \
+             --package-url' >&2; exit 1; }}\n"
+        );
+        text.extend(self.encrypts_root.then(|| self.encrypt_root(reader)));
         // A fault of one disk must not keep the others from being declared.
         text += "status=0\n";
-        for (disk, mount) in self.names(fleet)? {
-            let mut line =
-                vec![format!("keymesh-agent join {}.join --no-block --grow --disk {disk} --mount {mount}", fleet.name)];
+        for (disk, mount) in self.names(reader)? {
+            let mut line = vec![format!(
+                "keymesh-agent join {} --no-block --grow --disk {disk} --mount {mount}",
+                reader.join_file()
+            )];
             line.extend(self.services.iter().map(|service| format!("--service {service}")));
             line.push(format!("--file-system {}", self.file_system));
             line.extend(self.new_disk.then(|| NEW_DISK.to_owned()));
@@ -207,10 +270,10 @@ impl Template {
     }
 
     /// Returns the commands that end once the root is encrypted. The machine restarts in between, and runs them again.
-    fn encrypt_root(&self, fleet: &NewFleet) -> String {
+    fn encrypt_root(&self, reader: Reader<'_>) -> String {
         let options: String = self.agent_options.iter().map(|option| format!(" {}", shell_word(option))).collect();
         let mut text =
-            format!("keymesh-agent join {}.join --encrypt-root{options}\ntouch {ROOT_IS_ENCRYPTED}\n", fleet.name);
+            format!("keymesh-agent join {} --encrypt-root{options}\ntouch {ROOT_IS_ENCRYPTED}\n", reader.join_file());
         text += &let_root_grow();
         // Otherwise, the mounts start them.
         for service in self.services.iter().filter(|_| self.disks.is_empty()) {
@@ -220,13 +283,18 @@ impl Template {
     }
 
     /// Returns the disks as the agent names them.
-    fn names(&self, fleet: &NewFleet) -> Result<Vec<(DiskName, &MountPoint)>, AdminError> {
+    fn names(&self, reader: Reader<'_>) -> Result<Vec<(DiskName, &MountPoint)>, AdminError> {
         let mut all: Vec<(DiskName, &MountPoint)> = Vec::new();
         for (text, mount) in &self.disks {
-            let cloud = fleet.cloud.provider();
-            let name = DiskName::in_template(cloud, text).map_err(|remedy| {
-                AdminError::usage(format!("{text:?} does not name a data disk on {cloud}")).hint(remedy)
-            })?;
+            let name = match reader.provider() {
+                Some(cloud) => DiskName::in_template(cloud, text).map_err(|remedy| {
+                    AdminError::usage(format!("{text:?} does not name a data disk on {cloud}")).hint(remedy)
+                })?,
+                None => DiskName::link(text).ok_or_else(|| {
+                    AdminError::usage(format!("{text:?} may not name the same disk at every boot"))
+                        .hint("name a link in /dev/disk, such as /dev/disk/by-id/virtio-data")
+                })?,
+            };
             if name.is_temporary() && !self.temporary_disk {
                 return Err(AdminError::usage(name.warn_of_loss()));
             }
@@ -261,13 +329,6 @@ fn let_root_grow() -> String {
     format!("! grep -qsx '{GROWTH_WAITS}' {NO_GROWTH} || rm {NO_GROWTH}\n")
 }
 
-fn title(fleet: &NewFleet) -> String {
-    format!(
-        "#cloud-boothook\n#!/bin/sh\n# Encrypts and mounts the disks of a machine in the keymesh fleet {}. It contains no secret.",
-        fleet.name
-    )
-}
-
 fn put(file: &str, text: &str) -> String {
     format!("put {file} <<'END'\n{text}END\n")
 }
@@ -285,14 +346,15 @@ fn install_agent(url: &str, checksum: &str) -> String {
     )
 }
 
-fn within_limit(fleet: &NewFleet, text: String) -> Result<String, AdminError> {
-    if matches!(fleet.cloud, FleetCloud::Aws(_)) && text.len() > AWS_BYTES {
+fn within_limit<T: Deref<Target: AsRef<str>>>(reader: Reader<'_>, whole: T) -> Result<T, AdminError> {
+    let text: &str = (*whole).as_ref();
+    if reader.provider() == Some("aws") && text.len() > AWS_BYTES {
         let what = format!("the user data would have {} bytes, and AWS accepts only {AWS_BYTES}", text.len());
         return Err(AdminError::usage(what).hint(
             "write only the join file, put it into the image, and run `keymesh-agent join --mount --no-block` there",
         ));
     }
-    Ok(text)
+    Ok(whole)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use keymesh_advisor::partial_state::PartialState;
 pub use keymesh_advisor::token_rules::warnings;
 use keymesh_wire::body::TokenRule;
 use keymesh_wire::printable::printable;
+use keymesh_wire::volumes;
 
 use crate::error::AdminError;
 use crate::session::partial_tenant::PartialTenant;
@@ -15,7 +16,7 @@ pub fn parse(part: &PartialTenant, issuer: &str, claims: &[String]) -> Result<To
     if part.tenant().issuer(issuer).is_none() && !part.has_pending("trust-evidence") {
         return Err(unknown_issuer(part.tenant(), issuer));
     }
-    read(issuer, claims)
+    read_login(issuer, claims)
 }
 
 pub(super) fn unknown_issuer(tenant: &PartialState, name: &str) -> AdminError {
@@ -23,13 +24,23 @@ pub(super) fn unknown_issuer(tenant: &PartialState, name: &str) -> AdminError {
         .hint("see `keymesh issuer list`")
 }
 
+/// Reads the rule of a fleet.
 pub(crate) fn read(issuer: &str, claims: &[String]) -> Result<TokenRule, AdminError> {
+    read_with(issuer, claims, |_| false)
+}
+
+/// Reads the rule of a client, which can also admit all service accounts of a Kubernetes namespace.
+pub(crate) fn read_login(issuer: &str, claims: &[String]) -> Result<TokenRule, AdminError> {
+    read_with(issuer, claims, |subject| matches!(volumes::account(subject), Some((_, "*"))))
+}
+
+fn read_with(issuer: &str, claims: &[String], is_namespace: fn(&str) -> bool) -> Result<TokenRule, AdminError> {
     let mut rule = TokenRule { issuer: issuer.to_owned(), claims: BTreeMap::new() };
     for text in claims {
         let invalid = |problem: &str| AdminError::usage(format!("--claim {}: {problem}", printable(text)));
         let (name, value) = text.split_once('=').ok_or_else(|| invalid("write it as NAME=VALUE"))?;
         let (name, value) = (name.trim(), value.trim());
-        if value.contains('*') {
+        if value.contains('*') && !(name == "sub" && is_namespace(value)) {
             return Err(invalid("rules have no wildcards; write the exact value"));
         }
         if name.starts_with('/') {
@@ -75,6 +86,11 @@ mod tests {
             &many,
         ] {
             assert!(read(claims).is_err(), "{claims}");
+        }
+        assert!(read("sub=system:serviceaccount:shop:*").is_err(), "fleets expand nothing");
+        for (end, is_accepted) in [("shop:*", true), ("*:*", false), ("*:web", false), ("shop:w*", false), ("*", false)]
+        {
+            assert_eq!(read_login("ci", &[format!("sub=system:serviceaccount:{end}")]).is_ok(), is_accepted, "{end}");
         }
     }
 }

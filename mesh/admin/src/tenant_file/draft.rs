@@ -15,7 +15,7 @@ use super::difference::Step;
 use super::operation::{Operation, REMOVED, options_of};
 use super::setup::Present;
 use crate::change::Change;
-use crate::client::gateways;
+use crate::client::{gateways, volumes};
 use crate::error::{AdminError, ErrorKind};
 use crate::session::change_set::BaseState as _;
 use crate::session::names::parent_and_name;
@@ -96,6 +96,9 @@ fn consequences<'s>(
         match body {
             Body::SetFleet(new) => fleet::ensure_usable(after, new).map_err(|error| (*subject, error))?,
             Body::AddClient(new) => {
+                let neighbours = after.clients.get(&new.keyring).into_iter().flat_map(|all| all.values());
+                volumes::check_neighbours(new, neighbours.map(|other| &other.new))
+                    .map_err(|error| (*subject, error))?;
                 following.extend(gateways::assignments(after, new));
                 following.extend(gateways::replaced(before, new).iter().flat_map(|old| gateways::removals(after, old)));
             }

@@ -18,7 +18,7 @@ use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, cont
 use super::team_files;
 use crate::change::comparable;
 use crate::client::login::DEFAULT_MAX_AGE;
-use crate::client::{gateways, protocols};
+use crate::client::{gateways, protocols, volumes};
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published::Cloud;
 use crate::evidence::trust;
@@ -351,22 +351,25 @@ impl TenantFile {
         let rule = |login: &format::Login| {
             let max_age = login.max_age.as_ref().map(|age| self.value(age, "max_age", |text| text.parse()));
             let tokens =
-                self.value(entry, "login", |_| issuer::rule::read(&login.issuer, &claim_options(&login.claims)))?;
+                self.value(entry, "login", |_| issuer::rule::read_login(&login.issuer, &claim_options(&login.claims)))?;
             self.value(entry, "login", |_| known_issuer(&tokens.issuer, setup, present))?;
             let (audience, max_age) =
                 (login.audience.trim().to_owned(), max_age.transpose()?.unwrap_or(DEFAULT_MAX_AGE));
             let rule = LoginRule { tokens, audience, max_age };
             self.value(entry, "login", |_| rule.check()).map(|()| rule)
         };
+        let login = login.as_ref().map(rule).transpose()?;
+        let is_for_volumes = login.as_ref().is_some_and(LoginRule::is_for_volumes);
         Ok(Client {
             protocol: *protocol,
             gateways: BTreeSet::new(),
             operations: match operations {
                 Some(all) => self.value(all, "operations", |all| known(all, ClientOperation::KNOWN))?,
+                None if is_for_volumes => volumes::OPERATIONS.into(),
                 None => usual_operations.into_iter().collect(),
             },
             hourly: hourly.as_ref().map_or(Ok(usual_hourly), |hourly| self.value(hourly, "hourly", in_range))?,
-            login: login.as_ref().map(rule).transpose()?,
+            login,
         })
     }
 

@@ -21,6 +21,7 @@ Examples:
   keymesh client add payments/app web --protocol vault --gateway gw-1 --operations read --out web.env
   keymesh client add payments/disks fleet --protocol tang --gateway gw-1 gw-2
   keymesh client add payments/aws kms --protocol xks --gateway gw-1 --out key-store.json
+  keymesh client add prod/volumes/shop volumes --gateway gw-1 gw-2 --issuer prod --kubernetes-namespace shop
   keymesh client add payments/app web --hourly 5000              # changes only this
   keymesh client add payments/app web --new-secret --out web.env # the present secret stays valid
   keymesh client add payments/app web --drop-old                 # only the newest secret stays valid

@@ -1,6 +1,6 @@
 //! `keymesh fleet`: lets machines enrol by a rule, and create their own keys.
 
-mod template;
+pub(super) mod template;
 
 use std::path::PathBuf;
 

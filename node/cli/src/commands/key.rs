@@ -185,6 +185,20 @@ An admin who is removed on one side of a partition can still create keys on the 
 until an admin adopts them. Versions that the person added to other keys cannot be adopted; `keymesh key rotate` replaces
 them.")]
     Adopt(Adopt),
+    /// Show which keys of Kubernetes volumes a cluster still needs
+    #[command(after_help = "\
+Example:
+  kubectl get persistentvolumes,volumesnapshotcontents -o json > cluster.json
+  keymesh key compare cluster.json
+
+A cluster without snapshots may not know the second kind; then leave it out. The command changes nothing.")]
+    Compare {
+        /// The cluster's volumes and snapshots, as JSON from kubectl
+        file: PathBuf,
+        /// Name the cluster by its issuer, if the tenant has volumes in several
+        #[arg(long, value_name = "NAME")]
+        issuer: Option<String>,
+    },
     /// Show a key with its versions
     #[command(after_help = "Example:\n  keymesh key show payments/volumes/web-1")]
     Show(Target),
@@ -345,6 +359,9 @@ pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
         }
         Command::Destroy { key: None, orphaned: None, deleted: None, .. } => {
             unreachable!("the parser requires one of them")
+        }
+        Command::Compare { file, issuer } => {
+            Ok(Output::summary(&key::compare::with_cluster(env, &file, issuer.as_deref())?))
         }
         Command::List { keyring, paging } => Ok(Output::summary(&key::list(env, keyring.as_deref(), &paging.into())?)),
     }

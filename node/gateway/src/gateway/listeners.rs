@@ -28,7 +28,7 @@ use crate::metrics::{MeteredService, Metrics};
 use crate::monitoring::{self, Monitored};
 use crate::service::KeyService;
 use crate::tls::{self, CertificateSource, ClientCertificates, ListenerCertificate};
-use crate::{kmip, kms2, tang, vault, xks};
+use crate::{grpc, kmip, kms2, tang, vault, xks};
 
 /// Maximum number of connections of all clients.
 const MAX_CONNECTIONS: usize = 8192;
@@ -175,7 +175,7 @@ impl Listeners {
             listeners.plain("tang", *address, tang::router(metered.clone()), &clients)?;
         }
         for socket in &config.kms_v2 {
-            let listener = kms2::socket::bind(&socket.socket, socket.mode);
+            let listener = grpc::socket::bind(&socket.socket, socket.mode);
             let listener = listener.map_err(|source| GatewayError::File { path: socket.socket.clone(), source })?;
             listeners.sockets.push(socket.socket.clone());
             let serving = kms2::serve(metered.clone(), socket.client.clone(), listener, listeners.stop.subscribe());

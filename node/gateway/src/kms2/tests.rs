@@ -5,9 +5,11 @@ use std::time::Instant;
 use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 use hyper::client::conn::http2::{SendRequest, handshake};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use keymesh_wire::body::ClientProtocol;
 use keymesh_wire::secret::SecretBytes;
 use tempfile::TempDir;
+use tokio::net::UnixStream;
 use tokio::task::JoinHandle;
 use tonic::Code;
 

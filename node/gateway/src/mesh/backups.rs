@@ -54,6 +54,13 @@ pub(crate) enum Backing {
     Lacking(ServiceError),
 }
 
+/// What it means if a custodian does not know the question, as nodes of 0.5.0 do not.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Silence {
+    NeedsNoBackup,
+    Fails,
+}
+
 impl Backing {
     /// Returns whether the version is confirmed, and an error if it may not be used.
     pub fn permit(self) -> Result<BackupConfirmed, ServiceError> {
@@ -85,7 +92,9 @@ impl Backups {
             return Ok(answer);
         }
         let asked = Instant::now();
-        let backing = self.ask(&keyring.root.quorums, ConfirmBackup::Readiness { keyring: keyring.id }).await?;
+        let backing = self
+            .ask(&keyring.root.quorums, ConfirmBackup::Readiness { keyring: keyring.id }, Silence::NeedsNoBackup)
+            .await?;
         let answer = backing.permit()?;
         lock(&self.ready).insert(keyring.id, (asked, answer));
         Ok(answer)
@@ -104,18 +113,33 @@ impl Backups {
         if !before.is_required {
             return Ok(());
         }
+        self.await_write(keyring, (key, version), Silence::NeedsNoBackup).await.map_err(unknown)
+    }
+
+    /// Like [`Backups::after_write`], for a version that any gateway has stored.
+    ///
+    /// # Errors
+    /// [`ServiceError::Unavailable`], [`ServiceError::Refused`].
+    pub async fn confirm(&self, keyring: &Keyring, version: (KeyId, VersionId)) -> Result<(), ServiceError> {
+        self.await_write(keyring, version, Silence::Fails).await
+    }
+
+    async fn await_write(
+        &self,
+        keyring: &Keyring,
+        (key, version): (KeyId, VersionId),
+        silence: Silence,
+    ) -> Result<(), ServiceError> {
         let mut last = ServiceError::Unavailable("the key is in no backup yet".to_owned());
         let repeat = async {
-            let mut pause = FIRST_RETRY_DELAY;
-            while let Err(error) =
-                self.ask(&keyring.root.quorums, ConfirmBackup::Write { key, version }).await.and_then(Backing::permit)
-            {
+            let (question, mut pause) = (ConfirmBackup::Write { key, version }, FIRST_RETRY_DELAY);
+            while let Err(error) = self.ask(&keyring.root.quorums, question, silence).await.and_then(Backing::permit) {
                 last = error;
                 tokio::time::sleep(pause).await;
                 pause *= 2;
             }
         };
-        tokio::time::timeout(WRITE_TIMEOUT, repeat).await.map_err(|_| unknown(last))
+        tokio::time::timeout(WRITE_TIMEOUT, repeat).await.map_err(|_| last)
     }
 
     /// Notes whether a new object has reached the backup. A client that creates a key unless it exists must not get an unsaved one.
@@ -149,7 +173,8 @@ impl Backups {
         if lock(&self.confirmed).contains(&(key, version)) {
             return Ok(Backing::Confirmed);
         }
-        let backing = self.ask(&wanted.root.quorums, ConfirmBackup::Version { key, version }).await?;
+        let backing =
+            self.ask(&wanted.root.quorums, ConfirmBackup::Version { key, version }, Silence::NeedsNoBackup).await?;
         if matches!(backing, Backing::Confirmed) {
             let mut confirmed = lock(&self.confirmed);
             if confirmed.len() >= MAX_VERSIONS {
@@ -161,14 +186,20 @@ impl Backups {
     }
 
     /// Needs as many custodians as open the root. After a write, one of them also has to be among those that stored all of it.
-    async fn ask(&self, quorums: &RootQuorums, question: ConfirmBackup) -> Result<Backing, ServiceError> {
+    async fn ask(
+        &self,
+        quorums: &RootQuorums,
+        question: ConfirmBackup,
+        silence: Silence,
+    ) -> Result<Backing, ServiceError> {
         let turn = tokio::time::timeout(TIMEOUT, self.turns.acquire()).await;
         let _turn = turn.map_err(|_| ServiceError::Unavailable("too many writes wait for a backup; retry".into()))?;
         let is_write = matches!(question, ConfirmBackup::Write { .. });
         let enough = |nodes: &BTreeSet<NodeId>| quorums.can_open(nodes) && (!is_write || quorums.can_survey(nodes));
         let ask = move |session: &mut Session| match session.post_json(PATH, &question) {
-            // Nodes of 0.5.0 let no gateway wait.
-            Err(error) if is_unknown_path(&error) => Ok(BackupConfirmed { is_required: false, waived_until: None }),
+            Err(error) if is_unknown_path(&error) && silence == Silence::NeedsNoBackup => {
+                Ok(BackupConfirmed { is_required: false, waived_until: None })
+            }
             answer => answer,
         };
         let answers = self.connections.gather(quorums.members(), TIMEOUT, enough, ask).await;

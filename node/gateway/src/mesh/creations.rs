@@ -11,12 +11,12 @@ use keymesh_wire::body::{Body, NewKey, key_id};
 use keymesh_wire::ids::{KeyId, KeyringId, Nonce};
 
 use super::custodians::Keyring;
-use super::names::key_name;
 use super::objects::Objects;
 use super::records::Record;
 use super::stored::Stored;
 use super::submissions::{Changes, unknown};
 use crate::service::{Caller, NewObject, ObjectTest, ServiceError};
+use keymesh_wire::gateway::names::key_name;
 
 /// The number of times that a gateway tries to create an object that another one creates, too.
 const CREATE_ATTEMPTS: usize = 3;

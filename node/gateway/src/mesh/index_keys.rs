@@ -16,11 +16,11 @@ use keymesh_wire::ids::{KeyId, KeyringId, VersionId};
 
 use super::current::CurrentVersions;
 use super::custodians::Keyring;
-use super::names::is_index;
 use super::objects::{Objects, TIMEOUT};
 use super::records::IndexKey;
 use super::survey::{Survey, SurveyedKey, SurveyedVersion};
 use crate::service::{Caller, ServiceError};
+use keymesh_wire::gateway::names::is_index;
 
 /// The index keys that this gateway has opened.
 #[derive(Debug)]

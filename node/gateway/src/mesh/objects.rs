@@ -23,7 +23,6 @@ use super::creations::OpenCreations;
 use super::current::CurrentVersions;
 use super::custodians::{Custodians, Keyring};
 use super::index_keys::IndexKeys;
-use super::names::{is_index, key_names};
 use super::records::Record;
 use super::requests::{Requests, WantedVersion};
 use super::stored::Stored;
@@ -32,6 +31,7 @@ use super::survey::{Survey, SurveyedVersion, is_lost};
 use super::values::Values;
 use crate::service::{Caller, Object, ServiceError};
 use keymesh_wire::gateway::index_version;
+use keymesh_wire::gateway::names::{is_index, key_names};
 
 /// Time limit for reading objects.
 pub const TIMEOUT: Duration = Duration::from_secs(10);

@@ -56,10 +56,19 @@ impl MeshService {
         self.searches.join(search, (caller.clone(), keyring), run).await
     }
 
-    pub(super) async fn find_for(&self, caller: &Caller, name: &str) -> Result<Option<Object>, ServiceError> {
+    /// Returns the object with this name, or `if_reserved` if admins are destroying it.
+    pub(super) async fn find_for(
+        &self,
+        caller: &Caller,
+        name: &str,
+        if_reserved: Result<Option<Object>, ServiceError>,
+    ) -> Result<Option<Object>, ServiceError> {
         let keyring = self.permitted_keyring(caller, &[]).await?;
         let keys = self.clients.keys_of(&caller.client);
         let (asked, mut found) = (Stamp::now(), self.search(caller, keyring, name).await?);
+        if !found.is_empty() && found.iter().all(|stored| stored.is_reserved()) {
+            return if_reserved;
+        }
         found.retain(|stored| !stored.is_reserved());
         let visible = found.iter().find(|stored| is_visible(caller, &keys, stored));
         match visible {
@@ -191,6 +200,17 @@ impl MeshService {
         self.objects.backups.before_read(&wanted).await?;
         let bytes = self.objects.requests.open(caller, &wanted, operation, TIMEOUT).await?;
         Ok(Value { version: wanted.version, bytes })
+    }
+
+    pub(super) async fn confirm_for(
+        &self,
+        caller: &Caller,
+        key: KeyId,
+        version: VersionId,
+    ) -> Result<(), ServiceError> {
+        let keyring = self.permitted_keyring(caller, &[ClientOperation::Read]).await?;
+        self.ensure_key_permitted(caller, &key)?;
+        self.objects.backups.confirm(&keyring, (key, version)).await
     }
 
     pub(super) async fn set_state_for(&self, caller: &Caller, key: KeyId, state: KeyState) -> Result<(), ServiceError> {

@@ -9,10 +9,10 @@ use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::ids::VersionId;
 use keymesh_wire::time::Millis;
 
-use super::names::{has_hash, suffix};
 use super::records::Record;
 use super::survey::{SurveyedKey, SurveyedVersion};
 use crate::service::{Object, ObjectVersion};
+use keymesh_wire::gateway::names::{has_hash, suffix};
 
 /// Time for which a version without a record can belong to a change in progress.
 const CHANGE_TIME: Millis = Millis(3000);
@@ -98,8 +98,8 @@ mod tests {
     use keymesh_wire::time::WallTime;
 
     use super::*;
-    use crate::mesh::names::{key_name, key_names};
     use crate::service::Gaps;
+    use keymesh_wire::gateway::names::{key_name, key_names};
 
     fn version(number: u8, time: WallTime) -> SurveyedVersion {
         let (height, version) = (u64::from(number), VersionId::from_bytes([number; 16]));

@@ -18,7 +18,8 @@ use serde_json::json;
 
 pub(crate) use self::report::Report;
 pub use self::report::{Entry, Status};
-pub use self::server::{Address, Server};
+pub use self::server::Server;
+pub use super::connection::Address;
 use super::mounts::{self, Engine};
 use super::request::{Path, Verb};
 use crate::service::OBJECT_NAME_BYTES;
@@ -302,7 +303,7 @@ impl Run<'_> {
 
 /// Checks that a path means the same for Vault and the gateway.
 fn check_path(path: &str) -> Result<(), ImportError> {
-    Path::parse(&format!("/v1/{}", server::encode(path)), Verb::Write).map(drop).map_err(|_| {
+    Path::parse(&format!("/v1/{}", super::connection::encode(path)), Verb::Write).map(drop).map_err(|_| {
         ImportError::Unsupported(format!("`{path}` has an empty part, `.`, `..` or a control character; rename it"))
     })
 }

@@ -22,11 +22,14 @@ use crate::service::{NewObject, ServiceError};
 
 /// A new version's data.
 #[derive(Clone, Copy)]
-enum Data<'a> {
+pub(super) enum Data<'a> {
     Replace(&'a RawValue),
     /// Changes of the newest version.
     Merge(&'a RawValue),
 }
+
+/// Decides whether data may follow that of the newest version, if there is one.
+type Succession = fn(Option<&RawValue>, &RawValue) -> Result<(), Failure>;
 
 /// A change of existing versions.
 #[derive(Clone, Copy)]
@@ -63,8 +66,8 @@ pub(super) async fn answer(call: &Call<'_>, mount: &Mount, path: &[&str]) -> Out
 async fn answer_for_secret(call: &Call<'_>, area: &str, name: String) -> Outcome {
     match (area, call.verb) {
         ("data", Verb::Read) => read(call, &name).await,
-        ("data", Verb::Write) => write(call, &name, Data::Replace(data(call)?)).await,
-        ("data", Verb::Patch) => write(call, &name, Data::Merge(data(call)?)).await,
+        ("data", Verb::Write) => write(call, &name, Data::Replace(data(call)?), None).await,
+        ("data", Verb::Patch) => write(call, &name, Data::Merge(data(call)?), None).await,
         ("data", Verb::Delete) => mark(call, &name, &[0], Mark::Delete).await,
         ("delete", Verb::Write) => mark(call, &name, &versions(call)?, Mark::Delete).await,
         ("undelete", Verb::Write) => mark(call, &name, &versions(call)?, Mark::Undelete).await,
@@ -83,7 +86,7 @@ pub(super) async fn find(call: &Call<'_>, name: &str) -> Result<Option<Secret>, 
     call.find(name).await?.map(|object| Secret::of(&object)).transpose()
 }
 
-fn data<'a>(call: &'a Call<'_>) -> Result<&'a RawValue, Failure> {
+pub(super) fn data<'a>(call: &'a Call<'_>) -> Result<&'a RawValue, Failure> {
     call.fields.object("data")?.ok_or_else(|| Failure::invalid("no data provided").like_vault())
 }
 
@@ -120,7 +123,7 @@ fn gone(data: &Value) -> Outcome {
 }
 
 /// Adds a version, and creates the secret if necessary.
-async fn write(call: &Call<'_>, name: &str, data: Data<'_>) -> Outcome {
+pub(super) async fn write(call: &Call<'_>, name: &str, data: Data<'_>, rule: Option<Succession>) -> Outcome {
     let options = call.fields.inner("options")?.unwrap_or_default();
     let cas = options.number("cas")?;
     let _lock = call.lock(name).await;
@@ -140,21 +143,28 @@ async fn write(call: &Call<'_>, name: &str, data: Data<'_>) -> Outcome {
         let written = match (&found, data) {
             (None, Data::Merge(_)) => return Err(Failure::absent().like_vault()),
             (None, Data::Replace(data)) => {
+                rule.map_or(Ok(()), |rule| rule(None, data))?;
                 let record = Secret::first_record(1, Settings::default(), wall());
                 let attributes = Record::Versioned(record).to_bytes()?;
                 let new = NewObject { name: name.to_owned(), attributes, value: value(data.get()) };
                 call.service.create(&call.caller, new).await
             }
             (Some(secret), data) => {
-                let new = match data {
-                    Data::Replace(data) => value(data.get()),
-                    Data::Merge(patch) => {
+                let new = match (data, rule) {
+                    (Data::Replace(data), None) => value(data.get()),
+                    _ => {
                         let version = secret.version(0).ok_or_else(|| Failure::absent().like_vault())?;
                         if version.is_gone(wall()) {
                             return gone(&secret.describe(version));
                         }
                         let old = call.service.read(&call.caller, secret.key, Some(version.value)).await?;
-                        value(merge(&stored_json(old.bytes.expose_secret())?, patch)?.get())
+                        let old = stored_json(old.bytes.expose_secret())?;
+                        let new = match data {
+                            Data::Replace(data) => data.to_owned(),
+                            Data::Merge(patch) => merge(&old, patch)?,
+                        };
+                        rule.map_or(Ok(()), |rule| rule(Some(&old), &new))?;
+                        value(new.get())
                     }
                 };
                 let attributes = Record::Versioned(secret.record_with_new_version(wall())).to_bytes()?;

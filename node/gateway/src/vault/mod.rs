@@ -2,7 +2,7 @@
 //!
 //! `request.rs` parses the path, `sessions.rs` finds the client by its token, `mounts.rs` finds the mount, and
 //! `engines.rs` lets its engine answer: `kv1.rs`, `kv2.rs` or `transit.rs`. [`importer`] copies mounts from Vault, with the
-//! help of `imports.rs`.
+//! help of `imports.rs`. `volumes.rs` has the rules of the mount for Kubernetes volumes.
 //!
 //! Guarantees: every request except logins and health checks needs a token, and custodians verify each use of a key
 //! themselves. A 404 without an error text means that enough custodians agree; if too few answer, the status is 503.
@@ -12,6 +12,7 @@
 mod answer;
 mod auth;
 mod call;
+pub mod connection;
 mod declarations;
 mod engines;
 mod fields;
@@ -31,6 +32,7 @@ mod sys;
 mod tests;
 mod token;
 mod transit;
+mod volumes;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -43,6 +45,7 @@ use axum::response::Response;
 use axum::{Extension, Router};
 use data_encoding::HEXLOWER;
 use keymesh_client::system::{random_bytes, wall};
+use keymesh_wire::volumes::MOUNT;
 
 use self::answer::{Failure, Outcome};
 use self::call::Call;
@@ -171,6 +174,7 @@ impl Vault {
         let token = token_of(headers).ok_or_else(Failure::denied)?;
         let login = self.sessions.recognise(service, token, wall())?;
         check(&login.client)?;
+        volumes::check_path(&login.client, verb, &path)?;
         let session = Some(login.session.clone());
         let caller =
             Caller { client: login.client.clone(), session, origin: Some(origin.text), shares_from: origin.address };
@@ -182,6 +186,7 @@ impl Vault {
             ["sys", "import", path @ ..] => imports::answer(&call, path).await,
             ["sys", path @ ..] => sys::answer(&call, headers, path).await,
             ["identity" | "cubbyhole", ..] => Err(Failure::unknown_path("unsupported path")),
+            [MOUNT, path @ ..] => volumes::answer(&call, path).await,
             path => engines::answer(&call, path).await,
         }
     }

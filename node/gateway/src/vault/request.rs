@@ -25,10 +25,19 @@ pub(super) struct Query {
     /// The version of a secret; 0 for the newest.
     #[serde(default)]
     pub(super) version: u32,
+    /// `true` if a read in the mount for volumes has to wait for the backup.
+    #[serde(default)]
+    confirm: String,
     /// The status that `sys/health` should have while the gateway serves.
     pub(super) activecode: Option<u16>,
     /// The status that it should have otherwise. Go's client asks for 299, because it takes 503 for an error.
     pub(super) sealedcode: Option<u16>,
+}
+
+impl Query {
+    pub(super) fn confirms(&self) -> bool {
+        flag(&self.confirm) == Some(true)
+    }
 }
 
 impl Verb {

@@ -11,6 +11,7 @@ mod outages;
 mod paths;
 mod refusals;
 mod versions;
+mod volumes;
 mod writes;
 
 use std::sync::Arc;

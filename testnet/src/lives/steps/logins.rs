@@ -1,8 +1,10 @@
-//! A job logs in at the gateway with tokens, from the trust in its issuer to the distrust.
+//! A job or a pod logs in at the gateway with tokens, from the trust in its issuer to the distrust.
 
 use keymesh_clouds::{KeyType, Signer, oidc};
+use keymesh_wire::volumes::{AUDIENCE, MOUNT};
+use serde_json::json;
 
-use super::{Step, time};
+use super::{Step, production, time};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::gateway::CLIENTS;
 use crate::lives::life::Life;
@@ -10,11 +12,14 @@ use crate::lives::model::Data;
 use crate::metadata::wall_now;
 use crate::protocols::{RequestError, VaultClient};
 
-pub const STEPS: &[Step] = &[Step {
-    name: "job-logs-in",
-    weight: |model| model.weight(model.has_clients && model.has_room(), 2),
-    run: log_in,
-}];
+pub const STEPS: &[Step] = &[
+    Step { name: "job-logs-in", weight: |model| model.weight(model.has_clients && model.has_room(), 2), run: log_in },
+    Step {
+        name: "pod-stores-key",
+        weight: |model| model.weight(model.has_clients && model.has_room(), 2),
+        run: store_key,
+    },
+];
 
 const ISS: &str = "https://ci.example";
 const KEYRING: &str = CLIENTS[0][0];
@@ -37,14 +42,58 @@ fn log_in(life: &mut Life) -> Result<(), Fault> {
     life.must("ann", &format!("client revoke {KEYRING} {name}")).map(drop)
 }
 
+/// A namespace of Kubernetes stores a volume's key as `keymesh-csi` does, and cannot replace or delete it.
+fn store_key(life: &mut Life) -> Result<(), Fault> {
+    let (name, machine) = (life.dice.name("cluster"), life.running_gateway().machine.clone());
+    let key = Signer::root("accounts", KeyType::P256);
+    production::ensure_holders(life)?;
+    trust(life, &name, &key)?;
+    life.must_agree(&format!(
+        "client add pay/{name} volumes --gateway join:{machine} --issuer {name} --kubernetes-namespace shop"
+    ))?;
+    let claims = oidc::claims(ISS, "system:serviceaccount:shop:web", AUDIENCE, now(life));
+    let pod = life.vault()?.with_token(&format!("pay/{name}"), &oidc::token(&key, &claims));
+    let expect = |method: &str, query: &str, key: &str, status: u16| {
+        let (path, body) = (format!("/v1/{MOUNT}/data/disks/a{query}"), json!({ "data": { "key": key } }));
+        life.soon(|| {
+            let answer = pod.send((method, &path), Some(&pod.log_in()?), (method == "POST").then_some(&body))?;
+            let text = String::from_utf8_lossy(&answer.body);
+            Check::Effect.require(
+                answer.status == status && (method != "GET" || text.contains(key)),
+                format!("{method} {path}: {text}"),
+            )
+        })
+    };
+    expect("POST", "", "first", 200)?;
+    expect("POST", "", "second", 403)?;
+    expect("DELETE", "", "", 403)?;
+    expect("GET", "?confirm=true", "first", 200)?;
+    let csi = json!({ "driver": "disks", "volumeHandle": "a", "fsType": "keymesh-ext4" });
+    life.write(
+        "cluster.json",
+        &json!({ "items": [{ "kind": "PersistentVolume", "spec": { "csi": csi } }] }).to_string(),
+    )?;
+    life.soon(|| {
+        let compared = life.look(&format!("key compare cluster.json --issuer {name}"))?;
+        Check::Effect.require(compared.text("/keys/0/secret")? == "disks/a", "the volume's key is not shown as needed")
+    })?;
+    life.must("ann", &format!("client revoke pay/{name} volumes"))?;
+    life.must(&life.founder(), &format!("issuer distrust {name}")).map(drop)
+}
+
+fn now(life: &Life) -> u64 {
+    wall_now().0 / 1000 + time::days(life.model.day).as_secs()
+}
+
 fn trust(life: &mut Life, name: &str, key: &Signer) -> Result<(), Fault> {
     life.write("issuer.json", &oidc::key_set(&[key]))?;
     life.must_agree(&format!("issuer trust {name} --iss {ISS} --keys issuer.json")).map(drop)
 }
 
 fn job(life: &Life, name: &str, key: &Signer) -> Result<VaultClient, Fault> {
-    let now = wall_now().0 / 1000 + time::days(life.model.day).as_secs();
-    Ok(life.vault()?.with_token(&format!("{KEYRING}/{name}"), &oidc::token(key, &oidc::claims(ISS, name, "keys", now))))
+    Ok(life
+        .vault()?
+        .with_token(&format!("{KEYRING}/{name}"), &oidc::token(key, &oidc::claims(ISS, name, "keys", now(life)))))
 }
 
 fn expect_refusal(life: &Life, name: &str, key: &Signer) -> Result<(), Fault> {

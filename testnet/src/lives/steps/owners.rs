@@ -13,7 +13,8 @@ pub const STEPS: &[Step] =
 fn run(life: &mut Life) -> Result<(), Fault> {
     let (first, next) = (life.dice.name("owner"), life.dice.name("heir"));
     let path = format!("{}/{first}", life.dice.pick(["pay/disks", "pay/fast"]));
-    add(life, &first, &format!("--key {path} --permit"))?;
+    let disk = life.dice.pick(["", " --disk /dev/disk/by-id/virtio-data --mount /srv/data --without-tpm"]);
+    add(life, &first, &format!("--key {path} --permit{disk}"))?;
     add(life, &next, "--no-key")?;
     let id = life.look(&format!("key show {path}"))?.text("/key")?;
     life.model.keys.insert(path.clone(), Key { id, bytes: 32, state: KeyState::Active, is_in_doubt: false });
@@ -36,6 +37,12 @@ pub fn add(life: &mut Life, machine: &str, flags: &str) -> Result<(), Fault> {
     life.interrupt(&life.keymesh("ann"), &line)?;
     let added = life.must("ann", &line)?;
     endorse(life, &added)?;
+    if added.value["user_data"] == true {
+        // cloud-init would write the join file that the user data contains.
+        let user_data = std::fs::read_to_string(life.net.dir.join(format!("{machine}.join"))).unwrap_or_default();
+        let content = user_data.split("machine.join <<'END'\n").nth(1).and_then(|rest| rest.split("\nEND\n").next());
+        life.write(&format!("{machine}.join"), content.unwrap_or_default())?;
+    }
     life.say(format!("{machine}$ keymesh-agent join {machine}.join"));
     let agent = life.agent_with(machine, &format!("instances/{machine}/agent.toml"));
     life.soon(|| Ok(agent.json(["join", "--json", &format!("{machine}.join")])?)).map(drop)

@@ -44,13 +44,18 @@ pub(super) struct Member {
     booted: Instant,
     /// The line that the service printed at its first start.
     written: Option<String>,
-    /// Its metadata service.
-    pub identity: Arc<FleetMachine>,
+    /// Its metadata service, if it is in a fleet.
+    identity: Option<Arc<FleetMachine>>,
 }
 
 impl Member {
-    pub fn new(machine: CloudMachine, service: Service, identity: Arc<FleetMachine>) -> Self {
+    pub fn new(machine: CloudMachine, service: Service, identity: Option<Arc<FleetMachine>>) -> Self {
         Self { machine, service, running: None, booted: Instant::now(), written: None, identity }
+    }
+
+    /// Returns the metadata service of a fleet's machine.
+    pub(crate) fn identity(&self) -> &Arc<FleetMachine> {
+        self.identity.as_ref().expect("the machine is in a fleet")
     }
 
     /// Switches the machine on, with further kernel arguments.

@@ -58,7 +58,7 @@ pub(super) const ROOTS: Step<FirstBoot> = Step {
         // The snapshot names the address of the first machine's metadata service, so another instance has to answer there.
         let mut copy = site.launch(mesh, "roots", image, Launch { options, instance: None })?;
         copy.machine.disks.copy_system_of(&first.machine.disks)?;
-        let address = first.identity.metadata_address();
+        let address = first.identity().metadata_address();
         drop(first);
         let _other = Account::Gcp.start_at(&mesh.net, THIEF, wall_now(), address)?;
         copy.boot("")?;

@@ -16,7 +16,7 @@ use super::workload::{APP, APP_UNIT, Service};
 use crate::error::{TestnetError, promised};
 use crate::fleet::{Account, FleetMachine};
 use crate::guest;
-use crate::guest::cloud::{CloudImage, Stock, Template, create_network};
+use crate::guest::cloud::{CloudImage, CloudMachine, Stock, Template, create_network};
 use crate::guest::cloud_disks::Provider;
 use crate::metadata::sts::Sts;
 use crate::metadata::{Running, serve_files, wall_now};
@@ -30,6 +30,9 @@ const NODES: [Ipv4Addr; 3] = [Ipv4Addr::new(10, 0, 2, 101), Ipv4Addr::new(10, 0,
 
 /// The path of STS's authority in a machine, relative to its root.
 const STS_AUTHORITY: &str = "usr/local/share/sts.pem";
+
+const APP_FILES: [(&str, &[u8]); 2] =
+    [("etc/systemd/system/app.service", APP_UNIT.as_bytes()), ("usr/local/bin/app", APP.as_bytes())];
 
 /// The most user data that AWS accepts, in bytes.
 const USER_DATA_LIMIT: usize = 16 * 1024;
@@ -76,7 +79,7 @@ pub(super) struct Site {
     repository: Running,
     _package_server: Running,
     /// The options of `fleet add` that name the agent's package.
-    package_options: String,
+    pub package_options: String,
     aws: Account,
     /// The commands that have made the tenant trust a cloud.
     trusted: BTreeSet<String>,
@@ -143,11 +146,7 @@ impl Site {
 
         // The second repository is gone.
         let sources = format!("deb [trusted=yes] {0} ./\ndeb {0}/vendor stable main\n", self.repository.url());
-        let mut files = vec![
-            ("etc/apt/sources.list", sources.as_bytes()),
-            ("etc/systemd/system/app.service", APP_UNIT.as_bytes()),
-            ("usr/local/bin/app", APP.as_bytes()),
-        ];
+        let mut files = [&APP_FILES[..], &[("etc/apt/sources.list", sources.as_bytes())]].concat();
         let mut add = format!(
             "{add} --disk {} {} --new-disk {} {} --agent-option=--metadata={}",
             image.provider.data_disk(),
@@ -180,12 +179,46 @@ impl Site {
             files: &files,
             commands: &commands,
         };
-        let (dir, log) = (
-            mesh.net.dir.join("machines").join(format!("{fleet}-{}", self.launched)),
-            mesh.net.dir.join("commands.log"),
-        );
-        let built = self.outside.within(|| CloudImage::build(image.stock, &log))??;
-        Ok(Member::new(built.launch(&template, &dir, &log)?, image.service, identity))
+        Ok(Member::new(self.create(mesh, fleet, image.stock, &template)?, image.service, Some(identity)))
+    }
+
+    /// Creates a machine without a metadata service, whose empty data disk is attached.
+    pub(crate) fn launch_single(
+        &mut self,
+        mesh: &ScenarioMesh,
+        name: &str,
+        user_data: &[u8],
+    ) -> Result<Member, TestnetError> {
+        self.launched += 1;
+        let (service, provider) = (Service::Disabled, Provider::Aws);
+        let template = Template {
+            uses_grub: false,
+            spare_bytes: 0,
+            provider,
+            user_data,
+            files: &APP_FILES,
+            commands: service.installation(),
+        };
+        let mut machine = self.create(mesh, name, Stock::Debian, &template)?;
+        machine.disks.add_data_of(None)?;
+        Ok(Member::new(machine, service, None))
+    }
+
+    /// Runs `act` in the network that reaches the servers for packages.
+    pub(crate) fn outside<T>(&self, act: impl FnOnce() -> Result<T, TestnetError>) -> Result<T, TestnetError> {
+        self.outside.within(act)?
+    }
+
+    fn create(
+        &self,
+        mesh: &ScenarioMesh,
+        name: &str,
+        stock: Stock,
+        template: &Template<'_>,
+    ) -> Result<CloudMachine, TestnetError> {
+        let (dir, log) =
+            (mesh.net.dir.join(format!("machines/{name}-{}", self.launched)), mesh.net.dir.join("commands.log"));
+        self.outside(|| CloudImage::build(stock, &log))?.launch(template, &dir, &log)
     }
 
     /// Explains how to reach the nodes from another terminal.

@@ -105,7 +105,7 @@ fn keep_row(
         follow_restart(successor)?;
     }
     successor.wait_for("keymesh approve aws:")?;
-    admin(mesh, &format!("approve {}", successor.identity.instance))?;
+    admin(mesh, &format!("approve {}", successor.identity().instance))?;
     expect_database(successor, stock, report)
 }
 

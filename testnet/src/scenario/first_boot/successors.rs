@@ -15,7 +15,7 @@ pub(super) const APPROVALS: Step<FirstBoot> = Step {
     run: |scenario, report| {
         replace_twice(scenario, ("approvals", ""), report, |mesh, member, waits| {
             member.wait_for(waits)?;
-            admin(mesh, &format!("approve {}", member.identity.instance)).map(drop)
+            admin(mesh, &format!("approve {}", member.identity().instance)).map(drop)
         })
     },
 };
@@ -57,7 +57,7 @@ fn replace_twice(
     for (is_same_instance, waits) in [(true, "system disk is replaced"), (false, "keymesh approve gcp:")] {
         member.wait_until("cryptsetup luksDump /dev/sda | grep keymesh-disk")?;
         member.shut_down(report)?;
-        let instance = is_same_instance.then(|| member.identity.clone());
+        let instance = is_same_instance.then(|| member.identity().clone());
         let mut next = site.launch(mesh, fleet, image, Launch { options, instance })?;
         next.take_disk(&member)?;
         member = next;

@@ -7,6 +7,7 @@ use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::state::TenantState;
 use keymesh_wire::ids::KeyId;
 use keymesh_wire::time::WallTime;
+use keymesh_wire::volumes::Pod;
 use serde::Serialize;
 
 use super::{Entries, Report, Section, Sources};
@@ -59,6 +60,9 @@ pub struct InstanceEntry {
     /// The client for which a gateway requested the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<String>,
+    /// The pod for whose volume the client requested it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pod: Option<Pod>,
     pub key: Option<KeyId>,
     pub key_path: String,
     pub releases: u64,
@@ -99,7 +103,8 @@ impl InstanceEntries {
             names.into_iter().chain(counts).chain([moment(entry.first), moment(entry.last)]).collect()
         };
         let released = self.instances.iter().filter(|entry| entry.client.is_none());
-        let used = self.instances.iter().filter_map(|entry| Some(row(entry, entry.client.as_deref()?)));
+        let used = self.instances.iter().filter(|entry| entry.pod.is_none());
+        let used = used.filter_map(|entry| Some(row(entry, entry.client.as_deref()?)));
         let used: Vec<Vec<String>> = used.collect();
         let released = Section {
             title: "Keys that instances requested and received".to_owned(),
@@ -113,12 +118,25 @@ impl InstanceEntries {
             rows: used,
             empty: "none",
         });
-        [released].into_iter().chain(used).collect()
+        let of_pod = |entry: &InstanceEntry| {
+            let pod = entry.pod.as_ref()?;
+            let mut cells = row(entry, &cell(pod.node.as_ref()));
+            cells[0] = pod.to_string();
+            Some(cells.into_iter().chain([entry.instance.clone()]).collect())
+        };
+        let opened: Vec<Vec<String>> = self.instances.iter().filter_map(of_pod).collect();
+        let opened = (!opened.is_empty()).then(|| Section {
+            title: "Keys that pods requested for their volumes".to_owned(),
+            columns: [columns(["POD", "NODE", "KEY", "REQUESTS", "REFUSED"]), vec!["GATEWAY"]].concat(),
+            rows: opened,
+            empty: "none",
+        });
+        [released].into_iter().chain(used).chain(opened).collect()
     }
 }
 
-/// An instance, its zone, the client that it served as a gateway, and the key.
-type Used<'r> = (&'r str, &'r str, Option<&'r str>, Option<KeyId>);
+/// An instance, its zone, the client that it served as a gateway, that client's pod, and the key.
+type Used<'r> = (&'r str, &'r str, Option<&'r str>, Option<&'r Pod>, Option<KeyId>);
 
 pub fn report(sources: &Sources) -> Report {
     let tenant = sources.held.tenant();
@@ -126,11 +144,12 @@ pub fn report(sources: &Sources) -> Report {
     for (request, total) in sources.totals.groups() {
         let Some(instance) = request.instance.as_deref() else { continue };
         let zone = request.zone.as_deref().unwrap_or("-");
-        let client = request.client.as_deref();
-        let entry = found.entry((instance, zone, client, request.key)).or_insert_with(|| InstanceEntry {
+        let (client, pod) = (request.client.as_deref(), request.pod.as_deref());
+        let entry = found.entry((instance, zone, client, pod, request.key)).or_insert_with(|| InstanceEntry {
             instance: instance.to_owned(),
             zone: zone.to_owned(),
             client: client.map(str::to_owned),
+            pod: pod.cloned(),
             key: request.key,
             key_path: cell(request.key.map(|key| key_path(tenant, &key))),
             releases: 0,

@@ -12,6 +12,7 @@ use keymesh_wire::api::AuditQuery;
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
 use keymesh_wire::ids::{KeyId, NodeId, PrincipalId, RequestId, VersionId};
 use keymesh_wire::time::{Millis, WallTime};
+use keymesh_wire::volumes::Pod;
 
 use crate::error::{AdminError, ErrorKind};
 use crate::session::audit_log::slices::Slices;
@@ -38,6 +39,8 @@ pub struct Request {
     pub version: Option<VersionId>,
     /// The client for which the instance requested the key, if it is a gateway.
     pub client: Option<String>,
+    /// The pod whose volume the client opened.
+    pub pod: Option<Box<Pod>>,
     /// True if the request had the receipt of a volume.
     pub has_receipt: bool,
     pub delivery: Delivery,
@@ -315,6 +318,7 @@ impl Merged {
             key: record.key,
             version: None,
             client: None,
+            pod: None,
             has_receipt: false,
             delivery: Delivery::Refused,
             reason: None,
@@ -340,6 +344,7 @@ impl Merged {
         known.version = known.version.or(record.version);
         known.zone = known.zone.take().or(record.zone);
         known.launcher = known.launcher.take().or(record.launched_by);
+        known.pod = known.pod.take().or_else(|| Pod::in_origin(record.origin.as_deref()?).map(Box::new));
         known.client = known.client.take().or(record.client);
     }
 }

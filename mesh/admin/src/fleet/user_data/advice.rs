@@ -6,7 +6,8 @@ use keymesh_client::disks::ServiceName;
 use keymesh_wire::body::{FleetCloud, NewFleet};
 use serde_json::{Value, json};
 
-use super::{ROOT_IS_ENCRYPTED, Template};
+use super::{ROOT_IS_ENCRYPTED, Reader, Template};
+use crate::error::AdminError;
 
 /// Packaged databases, with the directories in which distributions keep their data.
 const DATABASES: [(&[&str], &[&str]); 3] = [
@@ -29,15 +30,33 @@ A machine that cannot continue says why on its serial console.";
 impl Template {
     /// Returns a warning for each option that is valid, but probably a mistake.
     pub(in crate::fleet) fn doubts(&self, fleet: &NewFleet) -> Vec<String> {
+        self.doubts_for(Reader::Fleet(fleet))
+    }
+
+    /// Checks the options for the machine with this name or id, and returns such warnings.
+    #[doc(hidden)]
+    pub fn check_for_machine(&self, machine: &str) -> Result<Vec<String>, AdminError> {
+        if self.encrypts_root {
+            return Err(AdminError::usage("user data encrypts only the roots of a fleet's machines")
+                .hint("leave out --encrypt-root, and run `keymesh-agent volume encrypt-root` on this machine"));
+        }
+        if self.borrows {
+            return Err(AdminError::usage("only the machines of a fleet ask for loans")
+                .hint("leave out --loan, and lend this machine the key with `keymesh key lend`"));
+        }
+        self.for_machine(machine, "").map(|_| self.doubts_for(Reader::Machine(machine)))
+    }
+
+    fn doubts_for(&self, reader: Reader<'_>) -> Vec<String> {
         let mut doubts = Vec::new();
-        for (disk, mount) in self.names(fleet).unwrap_or_default() {
+        for (disk, mount) in self.names(reader).unwrap_or_default() {
             let hides_files = (!self.copies_files && mount.path().starts_with("/var/lib")).then(|| {
                 format!(
                     "if a package has created files in {mount}, the new disk hides them; --copy-files copies them to it"
                 )
             });
-            doubts.extend(disk.doubt_in_template());
-            doubts.extend(mount.doubt(Some(fleet.cloud.provider())).or(hides_files));
+            doubts.extend(if let Reader::Fleet(_) = reader { disk.doubt_in_template() } else { disk.doubt() });
+            doubts.extend(mount.doubt(reader.provider()).or(hides_files));
         }
         doubts.extend(self.services.iter().filter_map(|service| service.doubt().or_else(|| self.misses_data(service))));
         if self.copies_files && self.services.is_empty() {

@@ -3,7 +3,7 @@
 use keymesh_wire::body::NewFleet;
 use serde_json::Value;
 
-use super::{NEW_DISK, within_limit};
+use super::{NEW_DISK, Reader, within_limit};
 use crate::error::AdminError;
 
 /// The start of the line with the join file.
@@ -36,7 +36,7 @@ pub(crate) fn with_join_file(fleet: &NewFleet, text: &str, join_file: &str) -> R
         true => line.replace(line.trim_start(), join_file.trim_end()) + "\n",
         false => format!("{line}\n"),
     });
-    within_limit(fleet, lines.collect())
+    within_limit(Reader::Fleet(fleet), lines.collect::<String>())
 }
 
 /// Returns the options of earlier user data that the new one lacks.

@@ -1,8 +1,9 @@
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use keymesh_wire::body::{Scope, TokenRule};
+use keymesh_wire::body::{FleetCloud, Scope, TokenRule};
 use keymesh_wire::ids::KeyringId;
 use keymesh_wire::time::Millis;
 use sha2::{Digest as _, Sha256};
@@ -110,6 +111,33 @@ fn the_service_checks_the_package_and_completes_an_interrupted_installation() {
         )
     };
     assert_eq!(setup(root), (true, join("aws:sdf --mount /srv/data") + &join("aws:sdg --mount /srv/logs")));
+}
+
+#[test]
+fn only_root_reads_the_ticket_of_a_single_machine() {
+    let (root, link) = (tempfile::tempdir().expect("a directory"), "/dev/disk/by-id/virtio-data");
+    let (root, single) = (root.path(), template(&[(link, "/srv/data")]));
+    let text = single.for_machine("join:web-7", JOIN_FILE).expect("user data");
+    let inside = |folder: &str| format!(" {}{folder}", root.display());
+    assert!(run(root, &text.replace(" /etc/", &inside("/etc/")).replace(" /srv/", &inside("/srv/"))).0);
+    let mode = |file: &str| fs::metadata(root.join("etc").join(file)).expect(file).permissions().mode() & 0o777;
+    assert_eq!(
+        ["keymesh", "keymesh/machine.join", "systemd/system/keymesh-setup.service"].map(mode),
+        [0o755, 0o600, 0o644]
+    );
+    fs::write(root.join("agent"), "--grow").expect("written");
+    assert!(!setup(root).0, "an agent of 0.5.0 seals no key");
+    fs::write(root.join("agent"), "--grow --without-tpm").expect("written");
+    assert!(setup(root).1.contains(&format!("join machine.join --no-block --grow --disk {link} --mount /srv/data")));
+
+    for (machine, disk, is_accepted) in
+        [("web-7", "/dev/sdb", false), ("aws", "sdf", false), ("aws:1:i-0", "sdf", true)]
+    {
+        assert_eq!(template(&[(disk, "/srv/data")]).check_for_machine(machine).is_ok(), is_accepted, "{machine}");
+    }
+    for refused in [Template { borrows: true, ..single.clone() }, Template { encrypts_root: true, ..single }] {
+        assert!(refused.check_for_machine("web-7").is_err());
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use keymesh_wire::limits::CLIENT_HOURLY;
 use keymesh_wire::moment::TimeInput;
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::Millis;
+use keymesh_wire::volumes;
 
 use crate::input::confirm::Consent;
 use crate::output::Output;
@@ -69,6 +70,9 @@ pub(crate) struct Add {
     /// Require this exact claim in tokens; repeat it for several. One must be sub, repository_id or project_id
     #[arg(long, value_name = "NAME=VALUE")]
     claim: Vec<String>,
+    /// Admit all pods of this Kubernetes namespace. Without --audience, the client gets the keys of their volumes
+    #[arg(long, value_name = "NAME", value_parser = namespace)]
+    kubernetes_namespace: Option<String>,
     /// Require this audience in tokens, such as the gateway's name
     #[arg(long, value_name = "TEXT")]
     audience: Option<String>,
@@ -146,7 +150,11 @@ impl From<OperationWord> for ClientOperation {
 }
 
 /// Runs the command.
-pub fn run(env: &Env, add: Add) -> Result<Output, AdminError> {
+pub fn run(env: &Env, mut add: Add) -> Result<Output, AdminError> {
+    if let Some(namespace) = &add.kubernetes_namespace {
+        add.protocol.get_or_insert(ProtocolWord::Vault);
+        add.claim.push(format!("sub={}", volumes::all_accounts(namespace)));
+    }
     let registration = Registration {
         keyring: add.keyring,
         name: add.name,
@@ -174,6 +182,11 @@ pub fn run(env: &Env, add: Add) -> Result<Output, AdminError> {
         Ok(added.change)
     });
     add.consent.apply(env, plan)
+}
+
+fn namespace(text: &str) -> Result<String, &'static str> {
+    let problem = "a namespace of Kubernetes has up to 63 small letters, digits and hyphens";
+    volumes::is_namespace(text).then(|| text.to_owned()).ok_or(problem)
 }
 
 /// Shows a configuration with a secret. Writes it directly, because other output is copied in memory.

@@ -1,4 +1,4 @@
-//! The options with which `fleet add` and `fleet file` write user data.
+//! The options with which `fleet add`, `fleet file` and `machine add` write user data.
 
 use clap::{ArgGroup, Args};
 use keymesh_admin::error::AdminError;
@@ -7,12 +7,12 @@ use keymesh_client::disks::{FileSystem, MountPoint, ServiceName};
 
 use crate::commands::plan::user_data::{checksum, package_url};
 
-/// The disks of a fleet's machines.
-#[derive(Debug, Args)]
+/// The disks of machines.
+#[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "User data", group = ArgGroup::new("volumes").args(["disks", "encrypt_root"]).multiple(true))]
 pub(crate) struct TemplateArgs {
     /// Also write user data that encrypts this disk, named as in the template: /dev/sdf on AWS, its device name on Google Cloud,
-    /// lun0 on Azure; repeat it with --mount for more
+    /// lun0 on Azure, or a link in /dev/disk; repeat it with --mount for more
     #[arg(long = "disk", value_name = "NAME", requires = "mounts")]
     disks: Vec<String>,
     /// Mount the disk at this directory

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use keymesh_admin::error::AdminError;
+use keymesh_admin::fleet::Template;
 use keymesh_admin::machine::add::{self, AddedMachine, Addition, KeyChoice, NewMachine, OldAgent};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::signer;
@@ -15,12 +16,14 @@ use keymesh_admin::text::time::{moment, parse_span};
 use keymesh_admin::text::view::View;
 use keymesh_admin::text::words::machine;
 use keymesh_admin::ticket::JOIN_FILE_BYTES;
+use keymesh_admin::warning::WarningKind;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::text;
 use keymesh_wire::time::Millis;
 use serde::Serialize;
 
+use crate::commands::fleet::template::TemplateArgs;
 use crate::input::confirm::{self, Consent};
 use crate::input::flags::Terminal;
 use crate::output::Output;
@@ -32,6 +35,7 @@ Examples:
   keymesh machine add db-1                    # then, on it: keymesh-agent join db-1.join --disk DISK --mount DIRECTORY
   keymesh machine add aws:123456789012:i-0abc0abc0abc0abc0 --key payments/disks/web-1
   keymesh machine add app-1 --key app-secret  # a key for a service, which your computer creates
+  keymesh machine add web-7 --disk /dev/disk/by-id/virtio-data --mount /srv/data --service app  # writes web-7.user-data
   keymesh machine add db-1 --replace          # it was reinstalled, and needs its disks back
 
 The command writes a file with a launch ticket, with which the machine creates a key for each of its disks. Treat the file like a
@@ -40,6 +44,8 @@ to agree to that. Afterwards, it needs only the roles launcher and key-maker.
 
 A key that the machine does not own needs a separate permit, marked `@shared`, and its owner keeps it. To move a key, see
 `keymesh key assign`.
+
+With --disk, the file is user data for cloud-init, so the machine needs no login.
 
 With a name, only the ticket proves who the machine is. With its id in a cloud, the cloud has to confirm that, too; see `keymesh
 evidence trust`.")]
@@ -72,11 +78,16 @@ pub(crate) struct Add {
     /// Let the ticket expire after this time
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_span)]
     valid: Millis,
-    /// Write the file for the machine here [default: NAME.join]
+    /// Write the file for the machine here [default: NAME.join, or NAME.user-data with --disk]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Let a machine without a TPM join, although a snapshot of its system's disk then gets its keys
+    #[arg(long)]
+    without_tpm: bool,
     #[command(flatten)]
     consent: Consent,
+    #[command(flatten)]
+    template: TemplateArgs,
 }
 
 /// A machine whose file was written.
@@ -87,11 +98,16 @@ struct Written {
     file: String,
     #[serde(skip)]
     file_name: String,
+    #[serde(rename = "user_data", skip_serializing_if = "std::ops::Not::not")]
+    is_user_data: bool,
+    #[serde(skip)]
+    without_tpm: bool,
 }
 
 /// Runs the command.
 pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
     add.out.as_deref().map(ensure_replaceable).transpose()?;
+    let template = add.template(env)?;
     let new = NewMachine {
         name: add.name.clone(),
         key: match (add.key.clone(), add.own_keys.clone()) {
@@ -107,7 +123,10 @@ pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
     };
     let Addition { instance, agent, mut plan } =
         if add.permit_owners { add::add_and_exempt_owners(env, &new)? } else { add::add(env, &new)? };
-    let out = add.out.clone().unwrap_or_else(|| format!("{}.join", machine(&instance)).into());
+    // The id of a known machine can name a cloud that the user's word does not.
+    template.iter().try_for_each(|template| template.check_for_machine(&instance).map(drop))?;
+    let ending = if template.is_some() { "user-data" } else { "join" };
+    let out = add.out.clone().unwrap_or_else(|| format!("{}.{ending}", machine(&instance)).into());
     ensure_replaceable(&out)?;
     match (&new.replace, agent) {
         (Some(OldAgent::Present), Some(agent)) if !add.consent.is_asked(env) => {
@@ -124,7 +143,30 @@ pub fn run(env: &Env, add: &Add) -> Result<Output, AdminError> {
             }
         }
     }
-    confirm::apply(env, plan.and_then(move |_, added| write(&out, added)))
+    let without_tpm = add.without_tpm;
+    confirm::apply(env, plan.and_then(move |_, added| write(&out, added, template.as_ref(), without_tpm)))
+}
+
+impl Add {
+    /// Returns the template of the user data, if the command is to write any. Warns about its options.
+    fn template(&self, env: &Env) -> Result<Option<Template>, AdminError> {
+        if self.without_tpm {
+            let risk = "without a TPM, the agent's key is a plain file, so a snapshot of the machine's system disk gets its keys";
+            env.warn(WarningKind::UserData, risk.to_owned());
+        }
+        let Some(mut template) = self.template.clone().template()? else { return Ok(None) };
+        if self.no_key {
+            return Err(AdminError::usage("a machine without a key cannot encrypt a disk").hint("leave out --no-key"));
+        }
+        if template.new_disk && self.replace.is_some() {
+            let what =
+                "a reinstalled machine has disks with data, and --new-disk could format one whose header is damaged";
+            return Err(AdminError::usage(what).hint("leave out --new-disk"));
+        }
+        template.agent_options.extend(self.without_tpm.then(|| "--without-tpm".to_owned()));
+        template.check_for_machine(&self.name)?.into_iter().for_each(|doubt| env.warn(WarningKind::UserData, doubt));
+        Ok(Some(template))
+    }
 }
 
 /// Returns an error if a file of another kind has this path, or if its directory is missing.
@@ -138,9 +180,17 @@ fn ensure_replaceable(out: &Path) -> Result<(), AdminError> {
 }
 
 /// Writes the machine's file, readable only by its owner.
-fn write(out: &Path, added: AddedMachine) -> Result<Written, AdminError> {
+fn write(
+    out: &Path,
+    added: AddedMachine,
+    template: Option<&Template>,
+    without_tpm: bool,
+) -> Result<Written, AdminError> {
+    let join_file = added.join_file.expose_secret();
+    let user_data = template.map(|template| template.for_machine(&added.instance, &String::from_utf8_lossy(join_file)));
+    let user_data = user_data.transpose().map_err(|error| added.steps.before(error))?;
     let written = AtomicFile::create(out).and_then(|(draft, mut new)| {
-        new.write_all(added.join_file.expose_secret())?;
+        new.write_all(user_data.as_ref().map_or(join_file, |text| text.as_bytes()))?;
         draft.replace()
     });
     written.map_err(|source| added.steps.before(AdminError::file(out, "write", source)))?;
@@ -148,19 +198,42 @@ fn write(out: &Path, added: AddedMachine) -> Result<Written, AdminError> {
         added,
         file: path_text(out),
         file_name: out.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+        is_user_data: user_data.is_some(),
+        without_tpm,
     })
+}
+
+impl Written {
+    /// Says what to do with a join file.
+    fn copy(&self) -> String {
+        let Self { added, file, file_name, .. } = self;
+        let when = if added.effective { "Copy" } else { "Once the changes are in effect, copy" };
+        let disk = if added.key.is_some() || added.own_keys.is_some() { " --disk DISK --mount DIRECTORY" } else { "" };
+        format!(
+            "{when} {file} to the machine. It is secret, and works until {}. Run there:\n  keymesh-agent join {}{disk}{}",
+            moment(added.expires),
+            shell_word(file_name),
+            if self.without_tpm { " --without-tpm" } else { "" }
+        )
+    }
+
+    /// Says what to do with user data.
+    fn launch(&self) -> String {
+        let when = if self.added.effective { "Create" } else { "Once the changes are in effect, create" };
+        let tpm = "\nThe machine needs a TPM, and refuses to join without one. If it has none, repeat this with --without-tpm.";
+        format!(
+            "{when} the machine with {} as its user data. The file is secret, and is for one machine that starts before {}.{}",
+            self.file,
+            moment(self.added.expires),
+            if self.without_tpm { "" } else { tpm }
+        )
+    }
 }
 
 impl Render for Written {
     fn text(&self, _: &View) -> String {
-        let Self { added, file, file_name } = self;
-        let when = if added.effective { "Copy" } else { "Once the changes are in effect, copy" };
-        let copy = format!(
-            "{when} {file} to the machine. It is secret, and works until {}. Run there:",
-            moment(added.expires)
-        );
-        let disk = if added.key.is_some() || added.own_keys.is_some() { " --disk DISK --mount DIRECTORY" } else { "" };
-        let join = format!("  keymesh-agent join {}{disk}", shell_word(file_name));
+        let added = &self.added;
+        let next = if self.is_user_data { self.launch() } else { self.copy() };
         let enrolled = added.enrolled_agent.map(|agent| {
             format!(
                 "NOTE: {0} is enrolled already, and the file works only with its agent's key. If the machine was \
@@ -170,7 +243,7 @@ impl Render for Written {
             )
         });
         let mut lines = added.steps.lines();
-        lines.extend([copy.as_str(), join.as_str()].into_iter().chain(enrolled.as_deref()));
+        lines.extend([next.as_str()].into_iter().chain(enrolled.as_deref()));
         lines.join("\n")
     }
 

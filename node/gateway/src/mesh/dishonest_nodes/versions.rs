@@ -75,3 +75,16 @@ async fn after_a_restart_the_stored_version_needs_the_custodians() {
         }
     }
 }
+
+#[tokio::test]
+async fn nodes_that_do_not_know_the_question_confirm_no_backup() {
+    let scene =
+        Scene::with_replies(|_: u8, call: &str, _: &[u8]| call.ends_with(PATH).then(|| Reply::error(Code::NotFound)));
+    scene.show(Some(&scene.real), Some(&scene.real));
+    let folder = tempfile::tempdir().expect("a folder");
+    let gateway = scene.start_gateway(folder.path());
+    let (keyring, backups) =
+        (gateway.custodians.keyring(&KEYRING).await.expect("the keyring"), &gateway.objects.backups);
+    assert!(backups.before_write(&keyring).await.is_ok(), "other clients work with such nodes");
+    assert!(backups.confirm(&keyring, (KEY, VERSION)).await.is_err());
+}

@@ -1,65 +1,25 @@
-//! A client of Vault's API, with one kept connection. It follows no redirects, so a token goes only to the given address.
+//! The importer's client of Vault's API, for Vault and for a gateway.
 
 use std::fmt::Display;
-use std::io;
-use std::net::IpAddr;
 use std::path::Path;
-use std::str::FromStr;
-use std::time::Duration;
 
-use axum::body::{Body, Bytes, to_bytes};
-use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
-use keymesh_client::https_url::HttpsUrl;
+use axum::body::Bytes;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use keymesh_fetcher::https::HttpsClient;
 use keymesh_wire::printable::printable;
 use keymesh_wire::secret::SecretBytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Mutex;
 
 use super::ImportError;
 use crate::service::ServiceError;
-
-/// Time limit for a request. A gateway answers within 25 seconds.
-const TIMEOUT: Duration = Duration::from_secs(40);
-/// The largest response, which is enough for the longest list.
-const RESPONSE_BYTES: usize = 64 * 1024 * 1024;
-/// The number of characters that are shown of a server's error.
-const ERROR_CHARS: usize = 300;
-
-/// The address of a server. Only one on a loopback address may lack TLS.
-#[derive(Debug, Clone)]
-pub struct Address {
-    url: HttpsUrl,
-    has_tls: bool,
-}
-
-impl FromStr for Address {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let plain = text.strip_prefix("http://");
-        let url = plain.map_or_else(|| text.parse(), |rest| format!("https://{rest}").parse::<HttpsUrl>());
-        let url = url.ok().filter(|url| matches!(url.path(), "" | "/"));
-        let url = url.ok_or("expected an address such as https://vault.example.com:8200, without a path")?;
-        let is_local = url.host().parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) && url.port() != 443;
-        if plain.is_some() && !is_local {
-            return Err("secrets would travel unencrypted; use https, or a loopback address with its port");
-        }
-        Ok(Self { url, has_tls: plain.is_none() })
-    }
-}
+use crate::vault::connection::{Address, Connection, errors_in, is_tls_failure};
 
 /// Vault or a gateway, with the token for it.
 pub struct Server {
     role: Role,
-    url: HttpsUrl,
-    tls: Option<HttpsClient>,
+    connection: Connection,
     headers: HeaderMap,
-    idle: Mutex<Option<SendRequest<Body>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,13 +61,11 @@ impl Server {
 
     fn new(role: Role, address: Address, ca: Option<&Path>, token: &SecretBytes) -> Result<Self, ImportError> {
         let mut headers = HeaderMap::new();
-        headers.insert(header::HOST, header_value("the address", address.url.authority().as_bytes())?);
-        headers.insert(header::USER_AGENT, HeaderValue::from_static("keymesh"));
         headers.insert("x-vault-request", HeaderValue::from_static("true"));
         headers.insert("x-vault-token", header_value("a token", token.expose_secret())?);
-        let tls = address.has_tls.then(|| HttpsClient::new(ca.map(Path::to_owned).as_ref())).transpose();
-        let tls = tls.map_err(|error| ImportError::Unsupported(error.to_string()))?;
-        Ok(Self { role, url: address.url, tls, headers, idle: Mutex::default() })
+        let connection = Connection::new(address, || HttpsClient::new(ca.map(Path::to_owned).as_ref()));
+        let connection = connection.map_err(|error| ImportError::Unsupported(error.to_string()))?;
+        Ok(Self { role, connection, headers })
     }
 
     /// Returns the data at a path; `None` for the status 404.
@@ -188,13 +146,7 @@ impl Server {
     }
 
     fn refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> ImportError {
-        #[derive(Deserialize)]
-        struct Errors {
-            errors: Vec<String>,
-        }
-        let errors = serde_json::from_slice(body).map(|found: Errors| found.errors.join(" ")).unwrap_or_default();
-        let errors = errors.split_whitespace().collect::<Vec<_>>().join(" ");
-        let errors: String = errors.chars().take(ERROR_CHARS).collect();
+        let errors = errors_in(body).unwrap_or_default();
         let text = printable(&format!("{} answers `{path}` with {}: {errors}", self.name(), status.as_u16()));
         match (status.as_u16(), self.role) {
             (429, Role::Gateway) => ImportError::Throttled,
@@ -222,62 +174,19 @@ impl Server {
         query: &str,
         body: Vec<u8>,
     ) -> Result<(StatusCode, Bytes), ImportError> {
-        let exchange = async {
-            let request = Request::builder().method(method).uri(format!("/v1/{}{query}", encode(path)));
-            let mut request = request.body(Body::from(body)).map_err(io::Error::other)?;
-            request.headers_mut().clone_from(&self.headers);
-            let mut idle = self.idle.lock().await;
-            let mut sender = match idle.take() {
-                Some(mut sender) => {
-                    if sender.ready().await.is_ok() {
-                        sender
-                    } else {
-                        self.connect().await?
-                    }
-                }
-                None => self.connect().await?,
-            };
-            let (head, body) = sender.send_request(request).await.map_err(io::Error::other)?.into_parts();
-            let body = to_bytes(Body::new(body), RESPONSE_BYTES).await.map_err(io::Error::other)?;
-            *idle = Some(sender);
-            Ok::<_, io::Error>((head.status, body))
-        };
-        let answered = tokio::time::timeout(TIMEOUT, exchange).await;
-        answered.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
-            let server = format!("{} at {}", self.name(), self.url.authority());
-            if error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>()) {
+        self.connection.send(method, (path, query), &self.headers, body).await.map_err(|error| {
+            let server = format!("{} at {}", self.name(), self.connection.address.authority());
+            if is_tls_failure(&error) {
                 let flag = if self.role == Role::Vault { "--from-ca" } else { "--to-ca" };
                 return ImportError::Failed(format!("TLS with {server} fails: {error}; check the address and {flag}"));
             }
             ImportError::Unavailable(format!("{server} does not answer: {error}"))
         })
     }
-
-    async fn connect(&self) -> io::Result<SendRequest<Body>> {
-        let stream = keymesh_fetcher::dial::name((self.url.host(), self.url.port())).await?;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return start(stream).await };
-        start(tls.secure(&self.url, stream).await?).await
-    }
-}
-
-async fn start(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<SendRequest<Body>> {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // The task ends when the sender is dropped.
-    tokio::spawn(connection);
-    Ok(sender)
 }
 
 fn header_value(what: impl Display, bytes: &[u8]) -> Result<HeaderValue, ImportError> {
     let value =
         HeaderValue::from_bytes(bytes).ok().filter(|_| !bytes.is_empty() && bytes.iter().all(u8::is_ascii_graphic));
     value.ok_or_else(|| ImportError::Unsupported(format!("{what} must be one word of printable ASCII characters")))
-}
-
-/// Encodes a path for a request.
-pub(super) fn encode(path: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte);
-    path.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

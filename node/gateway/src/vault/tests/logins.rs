@@ -14,7 +14,7 @@ const ROLE: &str = "pay/ci/deploy";
 const LOOK_UP: &str = "GET /v1/auth/token/lookup-self";
 
 /// Returns a client with the longest name, whose issuer has this key.
-fn deploy(key: &Signer) -> RegisteredClient {
+pub(super) fn deploy(key: &Signer) -> RegisteredClient {
     let keys = IssuerKeys::Endorsed(read_key_set(oidc::key_set(&[key]).as_bytes()).expect("keys"));
     let issuer = Issuer { name: "ci".into(), iss: "iss".into(), keys };
     let tokens = TokenRule { issuer: "ci".into(), claims: [("project_id".into(), "7".into())].into() };

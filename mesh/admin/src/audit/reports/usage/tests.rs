@@ -31,6 +31,7 @@ fn requests_of_clients_are_counted_separately_and_only_releases_make_a_machine_a
         launcher: None,
         key: None,
         client: client.map(str::to_owned),
+        pod: None,
         has_receipt: false,
         delivery,
         reason: None,

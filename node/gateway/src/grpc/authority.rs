@@ -33,7 +33,7 @@ pub(crate) fn corrected(stream: UnixStream) -> DuplexStream {
         let (mut from_server, mut to_server) = tokio::io::split(ours);
         let requests = async {
             if let Err(error) = forward(&mut from_client, &mut to_server).await {
-                tracing::debug!(%error, "a connection of kube-apiserver ended");
+                tracing::debug!(%error, "a connection on a Unix socket ended");
             }
             let _ = to_server.shutdown().await;
             // The server may still have to answer.

@@ -1,4 +1,4 @@
-//! The Unix socket on which kube-apiserver calls the gateway.
+//! The Unix socket of a plug-in.
 
 use std::fs;
 use std::io;
@@ -6,7 +6,7 @@ use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
-/// Binds a Unix socket with these permissions. Replaces one that a gateway left behind.
+/// Binds a Unix socket with these permissions. Replaces one that an earlier process left behind.
 pub fn bind(path: &Path, mode: u32) -> io::Result<tokio::net::UnixListener> {
     if let Some(folder) = path.parent() {
         fs::create_dir_all(folder)?;

@@ -11,9 +11,10 @@
 use std::collections::BTreeSet;
 
 use data_encoding::HEXLOWER;
-use keymesh_wire::gateway::{INDEX_KEY, RESTORED_PREFIX};
-use keymesh_wire::name;
 use sha2::{Digest as _, Sha256};
+
+use super::{INDEX_KEY, RESTORED_PREFIX};
+use crate::name;
 
 /// The maximum length of the readable part.
 const MAX_READABLE: usize = 40;
@@ -37,13 +38,13 @@ pub fn key_name(object: &str) -> String {
 }
 
 /// Returns the names of all keys that can store the object with this name.
-pub(crate) fn key_names(object: &str) -> impl Iterator<Item = String> {
+pub fn key_names(object: &str) -> impl Iterator<Item = String> {
     let restored = object.rsplit_once('.').map(|(_, end)| end).filter(|end| is_restored(end));
     [key_name(object)].into_iter().chain(restored.map(str::to_owned))
 }
 
 /// Returns what a key's names add to the name in its record.
-pub(crate) fn suffix(key: &BTreeSet<String>, recorded: &str) -> Option<String> {
+pub fn suffix(key: &BTreeSet<String>, recorded: &str) -> Option<String> {
     let restored = key.iter().find(|name| is_restored(name) && *name != recorded)?;
     Some(format!(".{restored}")).filter(|suffix| !recorded.ends_with(suffix))
 }
@@ -53,13 +54,13 @@ fn is_restored(key: &str) -> bool {
 }
 
 /// Returns true for the name of a key whose object has another name.
-pub(crate) fn has_hash(key: &str) -> bool {
+pub fn has_hash(key: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     key.rsplit_once('.').is_some_and(|(_, hash)| hash.len() == HASH_DIGITS && hash.bytes().all(is_digit))
 }
 
 /// Returns true for the names of a key that encrypts records. As custodians see it, such a key has no other name.
-pub(crate) fn is_index(names: &BTreeSet<String>) -> bool {
+pub fn is_index(names: &BTreeSet<String>) -> bool {
     names.len() == 1 && names.contains(INDEX_KEY)
 }
 

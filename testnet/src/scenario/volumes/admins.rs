@@ -1,0 +1,173 @@
+//! What admins do: the set-up, the move to another root, and the rescue of a volume.
+
+use std::fs;
+use std::os::unix::fs::FileExt as _;
+
+use aes::Aes256;
+use aes::cipher::KeyInit as _;
+use data_encoding::BASE64;
+use keymesh_wire::volumes::{AUDIENCE, object_name, secret_path};
+use serde_json::Value;
+use xts_mode::{Xts128, get_tweak_default};
+
+use super::Volumes;
+use super::site::KEYRINGS;
+use crate::binaries::workspace;
+use crate::csi::cluster::VolumeCluster;
+use crate::csi::driver::NAME;
+use crate::csi::worker::{Disk, Pod};
+use crate::error::{TestnetError, promised};
+use crate::kubernetes::ISS;
+use crate::report::Step;
+use crate::testnet::TIMEOUT;
+
+/// Rescues a secret as `secret.json`, and tests its key with plain cryptsetup. Arguments: the repository, the secret and the disk.
+const RESCUE_SECRET: &str = r#"PATH=$("$0/rescue/install.sh"):$PATH:/usr/sbin
+cd ..
+backup="bucket --backup-key safe.holder-key"
+code=$(keymesh-rescue request $backup --secret "$1" --out volume.request 2>&1 | sed -n 's/.*telephone: //p')
+for holder in dora emil; do
+    printf '%s\nyes\n' "$code" | keymesh-rescue answer volume.request --holder $holder.holder-key --out $holder.answer
+done
+keymesh-rescue open $backup --request volume.request --answers dora.answer emil.answer --secret "$1" --out secret.json
+jq -r .key secret.json | base64 -d | cryptsetup open --test-passphrase --key-file - "$2""#;
+
+/// The start of a volume's data, in bytes.
+const DATA: u64 = 16 << 20;
+
+pub(super) const RESCUE: Step<Volumes> = Step {
+    name: "rescue",
+    title: "keymesh-rescue gets a volume's key from the backup, and its secret restores a destroyed header",
+    run: |scenario, report| {
+        let (worker, pod) = (scenario.worker(), scenario.pod("shop", "web"));
+        let (disk, other) = (scenario.used("eu/rescued", &pod)?, scenario.used("bystander", &pod)?);
+        let (secret, device) = (secret_path(NAME, &disk.id), disk.device.path());
+        worker.run(RESCUE_SECRET, &[&workspace(), object_name(&secret).as_ref(), device])?;
+        worker.run("dd if=/dev/zero of=$0 bs=1M count=16", &[device])?;
+        let refusal = scenario.expect_refusal(&disk, &pod, "header restore")?;
+        let advice = refusal.message().split("keymesh-csi header").nth(1).unwrap_or_default();
+        let restore = |disk: &Disk| {
+            let advice = advice.replace(&*device.to_string_lossy(), &disk.device.path().to_string_lossy());
+            worker.run(&format!("$0 header {advice} <../secret.json"), &[&worker.program])
+        };
+        let (before, refused) = (other.fingerprint(), restore(&other).is_err());
+        promised!(refused && other.fingerprint() == before, "a header was written to another volume");
+        let rescued =
+            fs::read(scenario.site.net().dir.join("secret.json")).map_err(TestnetError::io("read", "secret.json"))?;
+        let header = serde_json::from_slice::<Value>(&rescued).unwrap_or_default()["header"].take();
+        report.say(while_encrypted(&disk, &header, || restore(&disk))??);
+        scenario.expect_file(&disk, &pod)
+    },
+};
+
+/// Encrypts the first sector of a volume's data for the time of `act`, as dm-crypt would have.
+fn while_encrypted<T>(disk: &Disk, header: &Value, act: impl FnOnce() -> T) -> Result<T, TestnetError> {
+    let key = BASE64.decode(header["volume_key"].as_str().unwrap_or_default().as_bytes()).unwrap_or_default();
+    promised!(key.len() == 64, "the secret has no volume key");
+    let [first, second] = [&key[..32], &key[32..]].map(|half| Aes256::new_from_slice(half).expect("32 bytes"));
+    let around = || {
+        let file = fs::File::options().read(true).write(true).open(disk.device.path())?;
+        let mut plain = vec![0; header["layout"]["sector_size"].as_u64().unwrap_or_default() as usize];
+        file.read_exact_at(&mut plain, DATA)?;
+        let mut encrypted = plain.clone();
+        Xts128::new(first, second).encrypt_sector(&mut encrypted, get_tweak_default(0));
+        file.write_all_at(&encrypted, DATA)?;
+        let result = act();
+        file.write_all_at(&plain, DATA).map(|()| result)
+    };
+    around().map_err(TestnetError::io("change", disk.device.path()))
+}
+
+const REAL_KEYRINGS: &str = "payments/real/{namespace}";
+
+/// Checks the set-up in a cluster without nodes, for which `check` can only say that no pod is ready.
+const INSTALL: &str = r#"check() { keymesh-csi check --config keymesh-volumes/csi.toml "$@" | grep PROBLEM || true; }
+specs() { kubectl get csidrivers,daemonsets,storageclasses -A -o json | jq -S '[.items[] | .spec // .metadata.name]'; }
+specs >before
+check | grep 'bypasses the proxy'
+sh keymesh-volumes/install.sh
+sh keymesh-volumes/install.sh
+test -z "$(check --namespace shop | grep -v 'on 0 of 0 nodes')"
+check --namespace shop2 | grep 'client add payments/real/shop2'
+sh keymesh-volumes/undo.sh
+specs | diff before -
+until ! kubectl get namespace keymesh-csi; do sleep 0.5; done
+sh keymesh-volumes/install.sh
+kubectl annotate storageclass keymesh storageclass.kubernetes.io/is-default-class=true"#;
+
+pub(super) const CLUSTER: Step<Volumes> = Step {
+    name: "cluster",
+    title: "With a real API server: set-up and undo, refused raw claims, logins, needed keys, and a new root",
+    run: |scenario, report| {
+        let cluster = VolumeCluster::start(scenario.site.net())?;
+        report.say(scenario.site.set_up(&cluster, REAL_KEYRINGS)?);
+        cluster.run(INSTALL)?;
+        refuse_plain_volumes(scenario, &cluster)?;
+
+        scenario.configure(REAL_KEYRINGS, "")?;
+        let template = scenario.pod("shop", "web");
+        let pod = |namespace: &str, account: &str, audience: &str| {
+            let token = cluster
+                .run(&format!("kubectl create token {account} --namespace {namespace} --audience {audience}"))?;
+            Ok::<_, TestnetError>(Pod { token: Some(token), ..template.clone() })
+        };
+        let disk = scenario.used("eu/a/disks/data", &pod("shop", "web", AUDIENCE)?)?;
+        let other = pod("shop", "other", AUDIENCE)?;
+        scenario.expect_file(&disk, &other)?;
+        scenario.expect_refusal(&disk, &pod("shop2", "default", AUDIENCE)?, "refuses")?;
+        scenario.expect_refusal(&disk, &pod("shop", "web", ISS)?, "refuses")?;
+
+        let site = &scenario.site;
+        scenario.used("deleted", &other)?;
+        cluster.apply(&cluster.volume("data", "keymesh", "keymesh-ext4", "32Mi"))?;
+        let keys = site.compare("real", &cluster.run("kubectl get persistentvolumes --output json")?)?;
+        let needs = Vec::from_iter(keys.iter().map(|key| key["needed_by"].to_string().contains("volume data")));
+        promised!(needs == [true, false], "`key compare` shows {keys:?}");
+        report.say(site.admin("key compare volumes.json --issuer real")?);
+        promised!(
+            cluster.run("sh keymesh-volumes/undo.sh").is_err(),
+            "the proxy was removed below an encrypted volume"
+        );
+
+        let versions = || {
+            site.net().wait_equal(&site.net().all(), TIMEOUT)?;
+            let shown = keys
+                .iter()
+                .map(|key| site.logins.mesh.run_as_admin(&["key", "show", key["path"].as_str().unwrap_or_default()]));
+            shown.map(|key| Ok(key?.list("/versions")?.len())).collect::<Result<Vec<_>, TestnetError>>()
+        };
+        let before = versions()?;
+        site.logins.mesh.run_as_admin(&["root", "replace", "--to", "2 of n1 n2 n3"])?;
+        let moved = || {
+            site.admin("key rotate --due")
+                .and_then(|_| cluster.run("keymesh-csi move-keys --config keymesh-volumes/csi.toml"))
+        };
+        report.say(crate::wait::until("the move", TIMEOUT, || Ok(moved().map_err(|error| error.to_string())))?);
+        promised!(versions()?.iter().zip(&before).all(|(now, before)| now > before), "a key has no new version");
+        report.say(site.admin("root replace --status")?);
+        scenario.expect_file(&disk, &other)?;
+        scenario.configure(KEYRINGS, "")
+    },
+};
+
+fn refuse_plain_volumes(scenario: &Volumes, cluster: &VolumeCluster) -> Result<(), TestnetError> {
+    let [unmarked, mut raw] = cluster.volume("refused", "keymesh", "ext4", "1Gi");
+    raw["spec"]["volumeMode"] = "Block".into();
+    let with_class = |class: Value| {
+        let mut claim = raw.clone();
+        claim["spec"]["storageClassName"] = class;
+        claim
+    };
+    let create =
+        |object: &Value| cluster.run(&format!("kubectl create --dry-run=server --filename - <<'END'\n{object}\nEND"));
+    for (object, reason) in [(&raw, "raw block"), (&with_class(Value::Null), "raw block"), (&unmarked, "csi.fsType")] {
+        // The API server loads policies once a second.
+        scenario.site.net().wait(reason, TIMEOUT, || {
+            Ok(match create(object).map_err(|error| error.to_string()) {
+                Err(error) if error.contains(reason) => Ok(()),
+                Ok(text) | Err(text) => Err(text),
+            })
+        })?;
+    }
+    create(&with_class("disks".into())).map(drop)
+}
