@@ -176,9 +176,9 @@ interfaces:
 arm *ARGS:
     .ci/arm {{ARGS}}
 
-# Build the container images of node and gateway below target/packages; needs no container engine
+# Build the container images of node, gateway and keymesh-csi below target/packages; needs no container engine
 images:
-    set -e; for what in node gateway; do .ci/image $what; done
+    set -e; for what in node gateway csi; do .ci/image $what; done
 
 # Run three nodes from their image and the Kubernetes manifest with podman; needs root
 containers *IMAGE:

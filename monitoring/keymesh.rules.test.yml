@@ -455,3 +455,43 @@ tests:
             exp_annotations:
               summary: The kmip certificate of g1 expires in 1d 0h 0m 0s
               runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
+
+  - name: a worker's proxy fails
+    interval: 1m
+    input_series:
+      - { series: 'up{job="keymesh-csi",instance="w1"}', values: 0x30 }
+      - { series: 'keymesh_csi_driver_up{job="keymesh-csi",instance="w1"}', values: 0x30 }
+      - { series: 'keymesh_csi_gateway_up{job="keymesh-csi",instance="w1",gateway="g1"}', values: 0x30 }
+      - { series: 'keymesh_csi_gateway_up{job="keymesh-csi",instance="w2",gateway="g1"}', values: 0x30 }
+      - { series: 'keymesh_csi_gateway_up{job="keymesh-csi",instance="w2",gateway="g2"}', values: 1x30 }
+      - { series: 'keymesh_csi_calls_total{job="keymesh-csi",instance="w1",volume="encrypted",outcome="refused"}', values: 0+1x30 }
+      - { series: 'keymesh_csi_calls_total{job="keymesh-csi",instance="w2",volume="encrypted",outcome="refused"}', values: 0 1x30 }
+    alert_rule_test:
+      - alertname: KeymeshCsiDown
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keymesh-csi, instance: w1 }
+            exp_annotations:
+              summary: keymesh-csi on w1 does not answer, so no volume of its driver mounts there
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail
+      - alertname: KeymeshCsiDriverUnreachable
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: keymesh-csi, instance: w1 }
+            exp_annotations:
+              summary: keymesh-csi on w1 cannot reach its driver
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail
+      - alertname: KeymeshCsiNoGateway
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: w1 }
+            exp_annotations:
+              summary: No gateway serves w1, so encrypted volumes do not open there
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail
+      - alertname: KeymeshCsiVolumesFail
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: w1 }
+            exp_annotations:
+              summary: Calls about encrypted volumes keep failing on w1; the pods' events say why
+              runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail

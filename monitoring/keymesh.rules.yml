@@ -318,3 +318,34 @@ groups:
         annotations:
           summary: "The {{ $labels.protocol }} certificate of {{ $labels.instance }} expires in {{ humanizeDuration $value }}"
           runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#alerts-that-can-wait-until-morning
+
+  - name: keymesh-csi
+    rules:
+      - alert: KeymeshCsiDown
+        expr: up{job="keymesh-csi"} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "keymesh-csi on {{ $labels.instance }} does not answer, so no volume of its driver mounts there"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail
+      - alert: KeymeshCsiDriverUnreachable
+        expr: keymesh_csi_driver_up{job="keymesh-csi"} == 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "keymesh-csi on {{ $labels.instance }} cannot reach its driver"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail
+      - alert: KeymeshCsiNoGateway
+        expr: max by (instance) (keymesh_csi_gateway_up{job="keymesh-csi"}) == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "No gateway serves {{ $labels.instance }}, so encrypted volumes do not open there"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail
+      - alert: KeymeshCsiVolumesFail
+        expr: sum by (instance) (rate(keymesh_csi_calls_total{job="keymesh-csi",volume="encrypted",outcome!="ok"}[10m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Calls about encrypted volumes keep failing on {{ $labels.instance }}; the pods' events say why"
+          runbook_url: file:///usr/share/doc/keymesh/troubleshooting.md#kubernetes-volumes-fail

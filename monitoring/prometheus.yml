@@ -14,3 +14,8 @@ scrape_configs:
   - job_name: keymesh-gateway
     static_configs:
       - targets: ["10.0.1.1:9464", "10.0.1.2:9464"]
+
+  # The pods in the namespace keymesh-csi. Inside their cluster, find them with kubernetes_sd_configs instead.
+  - job_name: keymesh-csi
+    static_configs:
+      - targets: ["10.0.2.1:9465", "10.0.2.2:9465"]

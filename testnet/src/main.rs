@@ -143,7 +143,7 @@ struct Run {
     /// Run the scenario with this name; see `list`
     #[arg(value_name = "NAME")]
     scenario: String,
-    /// Run only this case, if the scenario has independent cases (boot, first-boot); repeat it for more
+    /// Run only this case, if the scenario has independent cases (boot, first-boot, volumes); repeat it for more
     #[arg(long = "case", value_name = "NAME")]
     chosen: Vec<String>,
     #[command(flatten)]

@@ -15,7 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_prost::ProstCodec;
 
-use super::messages::{Abilities, Ability, Capability, DEVICE, Map, Number, Publish, Registration, Stage, Texts};
+use super::messages::{Abilities, Ability, Capability, DEVICE, Map, Number, Publish, Stage, Texts};
 
 pub(crate) const NAME: &str = "disks.example.com";
 
@@ -55,11 +55,11 @@ impl Driver {
     /// # Errors
     /// If it cannot listen.
     pub async fn serve(self) -> io::Result<()> {
-        let path = match self.kubelet_registration_path {
-            Some(_) => format!("/registration/{NAME}-reg.sock"),
-            None => self.csi_address.trim_start_matches("unix://").to_owned(),
-        };
-        let socket = keymesh_gateway::grpc::socket::bind(path.as_ref(), 0o600)?;
+        if let Some(socket) = self.kubelet_registration_path {
+            return super::registrar::serve(socket);
+        }
+        let socket =
+            keymesh_gateway::grpc::socket::bind(self.csi_address.trim_start_matches("unix://").as_ref(), 0o600)?;
         let (driver, (_stop, stopped)) = (Arc::new(self), tokio::sync::watch::channel(false));
         keymesh_gateway::grpc::serve(socket, 1024, stopped, move |request| driver.clone().answer(request)).await;
         Ok(())
@@ -69,16 +69,6 @@ impl Driver {
         let stages = self.without_staging_on.as_ref() != Some(&self.node_id);
         let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
         match method.as_str() {
-            "GetInfo" => {
-                let socket = self.kubelet_registration_path.clone().unwrap_or_default();
-                let info = Registration {
-                    kind: "CSIPlugin".into(),
-                    name: NAME.into(),
-                    socket,
-                    versions: vec!["1.0.0".into()],
-                };
-                reply(request, |(): ()| Ok(info.clone())).await
-            }
             "GetPluginInfo" => reply(request, |(): ()| Ok(Texts { first: NAME.into(), second: "1".into() })).await,
             "NodeGetInfo" => {
                 reply(request, |(): ()| Ok(Texts { first: self.node_id.clone(), ..Texts::default() })).await

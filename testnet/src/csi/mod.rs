@@ -2,11 +2,13 @@
 //!
 //! | module | stands in for |
 //! |---|---|
-//! | [`driver`] | a CSI driver for block storage, and its registrar |
+//! | [`driver`] | a CSI driver for block storage |
+//! | `registrar` | the container that names a driver's socket to kubelet |
 //! | `worker` | kubelet and dm-crypt, on this machine. [`crate::guest`] has workers with the real ones |
 //! | `cluster` | the manifests of a driver, and a team's volumes, in a real API server |
 
 pub(crate) mod cluster;
 pub mod driver;
 mod messages;
+mod registrar;
 pub(crate) mod worker;

@@ -148,7 +148,7 @@ impl Volumes {
     /// Checks that no mapping, mount or folder of a volume is left.
     fn expect_nothing_left(&self) -> Result<(), TestnetError> {
         let left = self.worker().run(
-            "ls /dev/mapper; findmnt -rno TARGET -R kubelet | tail -n +2; find kubelet -path '*/keymesh/*'",
+            "find /dev/mapper -name 'keymesh-*'; findmnt -rno TARGET -R kubelet | tail -n +2; find kubelet -path '*/keymesh/*'",
             &[],
         )?;
         promised!(left.is_empty(), "the worker still has {left}");
@@ -169,15 +169,15 @@ fn expect_file_in(mounted: &Path) -> Result<(), TestnetError> {
 const MESH: Step<Volumes> = Step {
     name: "mesh",
     title: "A tenant that requires backups trusts a cluster, and admits two namespaces",
-    run: |scenario, report| {
+    run: |scenario, _| {
         let site = &mut scenario.site;
         site.begin()?;
         let keys = site.logins.write("keys.json", &oidc::key_set(&[&scenario.issuer]))?;
         site.admin(&format!("issuer trust prod --iss {ISS} --keys {keys}"))?;
         for namespace in ["shop", "mail"] {
-            report.say(site.admit(&format!(
+            site.admit(&format!(
                 "payments/volumes/{namespace} volumes --issuer prod --kubernetes-namespace {namespace}"
-            ))?);
+            ))?;
         }
         site.logins.start_gateways()?;
         scenario.worker = Some(Worker::new(site.net())?);

@@ -182,7 +182,7 @@ const WRITTEN: Step<Workers> = Step {
         scenario.create("data", "keymesh", "keymesh-ext4", None)?;
         scenario.schedule("data", 0)?;
         scenario.add_row("data", 0, 1)?;
-        let who = scenario.site.admin("who payments/volumes/shop")?;
+        let who = scenario.site.admin("who")?;
         promised!(who.contains("shop/data") && who.contains("worker-1"), "`who` shows no pod or no node:\n{who}");
         report.say(who);
         // Every token begins like this.

@@ -1,4 +1,4 @@
-//! The alerts and dashboards in `monitoring/` work with the metrics of real nodes and gateways.
+//! The alerts and dashboards in `monitoring/` work with the metrics of real nodes, gateways and proxies.
 //!
 //! Prometheus' `promtool` evaluates them on series that are made from these metrics. Each selector and each query of a
 //! dashboard has to return something, so a metric or label that does not exist fails.
@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::clients::ClientSite;
-use keymesh_testnet::packages;
+use keymesh_testnet::process::Process;
 use keymesh_testnet::protocols::get_plain;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{TIMEOUT, Testnet};
+use keymesh_testnet::topology::local_addresses;
+use keymesh_testnet::{packages, wait};
 use serde_json::{Value, json};
 
 use crate::manual;
@@ -51,6 +53,23 @@ fn series(metrics: &str) -> Series {
 
 fn metrics_of_node(net: &Testnet, node: usize) -> Series {
     series(&net.nodes[node].client().and_then(|mut client| client.get_text("/metrics")).expect("metrics"))
+}
+
+/// Returns the metrics of a `keymesh-csi` that has neither a driver nor a gateway.
+fn metrics_of_proxy(net: &Testnet) -> Series {
+    let ([address, gateway], dir) = (local_addresses().expect("ports"), net.dir.display());
+    let settings = format!(
+        "version = 1\ndriver = 'a'\ndriver-socket = '{dir}/csi.sock'\nwork = '{dir}/work'\ngateways = ['https://{gateway}']\n\
+         authority = 'absent'\nkeyring = 'a/{{namespace}}'\nmonitoring = '{address}'"
+    );
+    fs::write(net.dir.join("csi.toml"), settings).expect("written");
+    let mut command = Command::new(net.binaries.of_package("keymesh-csi").expect("the program"));
+    command.arg("--config").arg(net.dir.join("csi.toml"));
+    let mut proxy = Process::spawn("proxy", command, &net.dir.join("logs/proxy.log")).expect("started");
+    let answered = wait::until("metrics", TIMEOUT, || {
+        proxy.expect_running().map(|()| get_plain(address, "/metrics").map_err(|error| error.to_string()))
+    });
+    series(&answered.expect("metrics").1)
 }
 
 /// Returns metrics as Prometheus stores them, in the form of promtool's tests.
@@ -123,7 +142,8 @@ fn alerts_and_dashboards_fit_the_metrics_of_nodes_and_gateways() {
         let samples = json!([{"labels": "{}", "value": 1}]);
         json!({"expr": format!("clamp_max(count({query}), 1)"), "eval_time": "20m", "exp_samples": samples})
     };
-    let series: Vec<Value> = scraped(&node, "keymesh").chain(scraped(&gateway, "keymesh-gateway")).collect();
+    let jobs = [(&node, "keymesh"), (&gateway, "keymesh-gateway"), (&metrics_of_proxy(&mesh.net), "keymesh-csi")];
+    let series: Vec<Value> = jobs.into_iter().flat_map(|(series, job)| scraped(series, job)).collect();
     let expected: Vec<Value> = queries.iter().map(returns_something).collect();
     let test = json!({"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": expected}]});
     // JSON is valid YAML.

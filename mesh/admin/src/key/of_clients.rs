@@ -14,7 +14,7 @@ use crate::text::names::key_path;
 
 /// The ways in which clients replace their values.
 pub(crate) const OWN_WAYS: &str = "use the client's own way: Re-key in KMIP, a write or `transit/keys/KEY/rotate` in Vault's API, \
-                            `keymesh client add --new-secret` for an access key";
+                            `keymesh-csi move-keys` for volumes, `keymesh client add --new-secret` for an access key";
 
 /// The way to move the machines of a Tang client to another root.
 pub(crate) const REBIND: &str = "register another client with `keymesh client add`, bind the disks to it, and then run `keymesh \

@@ -78,7 +78,7 @@ fn while_encrypted<T>(disk: &Disk, header: &Value, act: impl FnOnce() -> T) -> R
     around().map_err(TestnetError::io("change", disk.device.path()))
 }
 
-const REAL_KEYRINGS: &str = "payments/real/{namespace}";
+const REAL_KEYRINGS: &str = "payments/volumes/real-{namespace}";
 
 /// Checks the set-up in a cluster without nodes, for which `check` can only say that no pod is ready.
 const INSTALL: &str = r#"check() { keymesh-csi check --config keymesh-volumes/csi.toml "$@" | grep PROBLEM || true; }
@@ -88,7 +88,7 @@ check | grep 'bypasses the proxy'
 sh keymesh-volumes/install.sh
 sh keymesh-volumes/install.sh
 test -z "$(check --namespace shop | grep -v 'on 0 of 0 nodes')"
-check --namespace shop2 | grep 'client add payments/real/shop2'
+check --namespace shop2 | grep 'client add payments/volumes/real-shop2'
 sh keymesh-volumes/undo.sh
 specs | diff before -
 until ! kubectl get namespace keymesh-csi; do sleep 0.5; done
@@ -129,21 +129,17 @@ pub(super) const CLUSTER: Step<Volumes> = Step {
             "the proxy was removed below an encrypted volume"
         );
 
-        let versions = || {
-            site.net().wait_equal(&site.net().all(), TIMEOUT)?;
-            let shown = keys
-                .iter()
-                .map(|key| site.logins.mesh.run_as_admin(&["key", "show", key["path"].as_str().unwrap_or_default()]));
-            shown.map(|key| Ok(key?.list("/versions")?.len())).collect::<Result<Vec<_>, TestnetError>>()
-        };
-        let before = versions()?;
-        site.logins.mesh.run_as_admin(&["root", "replace", "--to", "2 of n1 n2 n3"])?;
-        let moved = || {
-            site.admin("key rotate --due")
-                .and_then(|_| cluster.run("keymesh-csi move-keys --config keymesh-volumes/csi.toml"))
-        };
-        report.say(crate::wait::until("the move", TIMEOUT, || Ok(moved().map_err(|error| error.to_string())))?);
-        promised!(versions()?.iter().zip(&before).all(|(now, before)| now > before), "a key has no new version");
+        site.logins.mesh.run_as_admin(&["root", "replace", "--to", "2 of n1 n2 n3", "--same-holders"])?;
+        let is_due =
+            || site.admin("key rotate --due --keyring payments/volumes/real-shop").err().map(|error| error.to_string());
+        site.net().wait("the advice", TIMEOUT, || {
+            Ok(is_due().filter(|text| text.contains("move-keys")).map(drop).ok_or_else(String::new))
+        })?;
+        // Gateways learn of the new root within a minute.
+        site.net().wait("the move", TIMEOUT, || {
+            let moved = cluster.run("keymesh-csi move-keys --config keymesh-volumes/csi.toml");
+            Ok(moved.err().map(|error| error.to_string()).or_else(is_due).map_or(Ok(()), Err))
+        })?;
         report.say(site.admin("root replace --status")?);
         scenario.expect_file(&disk, &other)?;
         scenario.configure(KEYRINGS, "")

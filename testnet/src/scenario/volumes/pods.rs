@@ -51,7 +51,7 @@ pub(super) const LIFE: Step<Volumes> = Step {
             let (found, _) = search::files(&folder, &secrets)?;
             promised!(found.is_empty(), "{found:?}");
         }
-        let who = scenario.site.admin("who payments/volumes/shop")?;
+        let who = scenario.site.admin("who")?;
         promised!(who.contains("shop/web") && who.contains("worker-1"), "`who` shows no pod or no node:\n{who}");
         report.say(who);
         Ok(())

@@ -28,7 +28,7 @@ const DISKS: &[(&str, [&str; 3])] = &[
     ("cp $other $0", ["", "does not open", "does not open"]),
     ("cp $used $0; cryptsetup token export --token-id 0 $0 | sed s/used/none/ | cryptsetup token import --token-id 0 --token-replace $0", ["No new key", "does not open", ""]),
     ("truncate -s 32M $0; echo x | cryptsetup luksFormat -q --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --cipher aes-ecb --key-size 256 $0
-      cryptsetup token export --token-id 0 $used | cryptsetup token import $0", ["aes-ecb"; 3]),
+      cryptsetup token export --token-id 0 $used | cryptsetup token import $0", ["unexpected encryption"; 3]),
 ];
 
 /// Creates a file system with a disk's file in it, for a disk that fails later.

@@ -43,6 +43,7 @@ impl VolumeSite {
         let sections = format!("[backup]\nto = [{:?}]\ndestinations = [{bucket:?}]\n", net.dir.join("safe.holder"));
         net.nodes.iter_mut().for_each(|node| node.sections.clone_from(&sections));
         self.logins.begin()?;
+        self.admin("namespace create payments/volumes")?;
         self.admin("root holders dora.holder emil.holder --threshold 2")?;
         let require = || Ok(self.admin("backup require safe.holder").map(drop).map_err(|error| error.to_string()));
         self.net().wait("the holders' shares", TIMEOUT, require).map(drop)
