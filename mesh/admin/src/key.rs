@@ -277,6 +277,9 @@ pub fn restrict(env: &Env, text: &str, state: KeyState) -> Result<Plan, AdminErr
 fn set_state(env: &Env, text: &str, state: KeyState, part: PartialTenant) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let id = changes.held.find_key(text)?;
+    if state == KeyState::Destroyed {
+        index_users::check_destruction(env, &mut changes.held, &id)?;
+    }
     if state == KeyState::Deactivated
         && changes.held.tenant().loaded_keys().get(&id).is_some_and(|key| key.state == state)
     {

@@ -8,6 +8,7 @@ use keymesh_wire::body::{Body, Named, NewNamespace, Quota, Renaming, Scope};
 use keymesh_wire::ids::NamespaceId;
 use serde::Serialize;
 
+use crate::client::volumes;
 use crate::error::{AdminError, ErrorKind};
 use crate::key::of_clients;
 use crate::plan::{Draft, Plan};
@@ -133,7 +134,7 @@ fn create_in(env: &Env, part: PartialTenant, path: &str) -> Result<Plan, AdminEr
     }))
 }
 
-/// Renames a namespace, keyring or key. With `force`, also a key that clients of gateways find by its name.
+/// Renames a namespace, keyring or key. With `force`, also one that clients of gateways find by its name.
 pub fn rename(env: &Env, path: &str, name: &str, force: bool) -> Result<Plan, AdminError> {
     partial_tenant::with(env, NodeSelection::First, |part| rename_in(env, part, path, name, force))
 }
@@ -141,6 +142,9 @@ pub fn rename(env: &Env, path: &str, name: &str, force: bool) -> Result<Plan, Ad
 fn rename_in(env: &Env, part: PartialTenant, path: &str, name: &str, force: bool) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_part(env, part)?;
     let object = object(&mut changes.held, path)?;
+    if !force {
+        volumes::check_renaming(&mut changes.held, object)?;
+    }
     if let Named::Key(id) = object
         && let Some(keyring) = changes.held.tenant().loaded_keys().get(&id).map(|key| key.keyring)
     {

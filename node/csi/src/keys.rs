@@ -100,7 +100,7 @@ pub struct Gateways {
     preferred: AtomicUsize,
 }
 
-/// A login for one keyring. It works on all gateways.
+/// A login for one keyring. It works on all gateways of its client.
 pub struct Session<'g> {
     gateways: &'g Gateways,
     connections: Vec<Connection>,
@@ -120,6 +120,18 @@ impl Gateways {
             Failure::refused(format!("cannot use the gateways' authorities: {error}; run `keymesh-csi setup` again"))
         });
         Ok(Self { runtime, addresses: config.gateways()?, tls, preferred: AtomicUsize::new(0) })
+    }
+
+    /// Returns each gateway on its own.
+    pub fn each(&self) -> impl Iterator<Item = Self> {
+        let (runtime, tls) = (&self.runtime, &self.tls);
+        let alone = |address: &Address| Self {
+            runtime: runtime.clone(),
+            addresses: vec![address.clone()],
+            tls: tls.clone(),
+            preferred: 0.into(),
+        };
+        self.addresses.iter().map(alone)
     }
 
     /// Checks that custodians serve this gateway.
@@ -251,6 +263,8 @@ impl Session<'_> {
             };
             failures.extend(Some(failure).filter(|failure| !failures.contains(failure)));
         }
+        // No gateway accepts the sessions of a revoked one, so log in elsewhere next time.
+        preferred.store((first + 1) % count, Ordering::Relaxed);
         let is_final = failures.iter().all(|failure| failure.kind == Kind::Refused);
         let text = Vec::from_iter(failures.into_iter().map(|failure| failure.text)).join(". Also, ");
         Err(if is_final { Failure::refused(text) } else { Failure::unavailable(text) })
@@ -296,7 +310,7 @@ pub fn advise_admission(failure: Failure, keyring: &str, namespace: &str) -> Fai
     }
     failure.reworded(|text| {
         format!(
-            "{text}. Unless the namespace is admitted, an admin runs: keymesh client add {keyring} volumes \
+            "{text}. An admission takes up to a minute. For that, an admin runs: keymesh client add {keyring} volumes \
              --kubernetes-namespace {namespace} --issuer CLUSTER --gateway GATEWAY..."
         )
     })

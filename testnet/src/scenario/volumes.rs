@@ -1,6 +1,6 @@
 //! Volumes of Kubernetes on this machine: the real proxy, gateways and nodes, with loop devices. `workers` has the real kubelet.
 //!
-//! Every step after the first is an independent case, which `--case` runs alone.
+//! Every step after the first is a case, which `--case` runs alone.
 
 mod admins;
 mod faults;
@@ -23,7 +23,7 @@ use crate::error::{TestnetError, promised};
 use crate::metadata::wall_now;
 use crate::protocols::VaultClient;
 use crate::report::Step;
-use crate::testnet::Testnet;
+use crate::testnet::{TIMEOUT, Testnet};
 use crate::topology::{Place, THREE_NODES};
 
 const ISS: &str = "https://cluster.example";
@@ -58,9 +58,11 @@ impl ScenarioSteps for Volumes {
         faults::KILLS,
         faults::BACKUP,
         admins::RESCUE,
+        admins::MISTAKES,
         pods::TIMES,
         admins::CLUSTER,
         faults::RELEASED,
+        faults::REVOKED,
     ];
 
     fn new(net: Testnet) -> Self {
@@ -145,6 +147,11 @@ impl Volumes {
         Ok((answer.status, serde_json::from_slice::<Value>(&answer.body).unwrap_or_default()["data"].take()))
     }
 
+    /// Repeats a check until it passes, because gateways learn of changes with a delay.
+    fn soon(&self, what: &str, check: impl Fn() -> Result<(), TestnetError>) -> Result<(), TestnetError> {
+        self.site.net().wait(what, TIMEOUT, || Ok(check().map_err(|error| error.to_string()))).map(drop)
+    }
+
     /// Checks that no mapping, mount or folder of a volume is left.
     fn expect_nothing_left(&self) -> Result<(), TestnetError> {
         let left = self.worker().run(
@@ -154,6 +161,12 @@ impl Volumes {
         promised!(left.is_empty(), "the worker still has {left}");
         Ok(())
     }
+}
+
+/// Returns what `kubectl` lists for a cluster with only this volume.
+fn list_of(disk: &Disk) -> String {
+    let csi = json!({ "driver": NAME, "volumeHandle": disk.id, "fsType": "keymesh-ext4" });
+    json!({ "items": [{ "kind": "PersistentVolume", "spec": { "csi": csi } }] }).to_string()
 }
 
 fn write(mounted: &Path) -> Result<(), TestnetError> {

@@ -263,7 +263,7 @@ const STALE: Step<Workers> = Step {
     name: "stale",
     title: "The proxy is removed below an open volume, which is written to elsewhere and returns; its old mapping is not used",
     run: |scenario, _| {
-        scenario.wait("sh keymesh-volumes/undo.sh --force && ! kubectl get namespace keymesh-csi")?;
+        scenario.wait("sh keymesh-volumes/undo.sh --force")?;
         scenario.end("data", 1)?;
         scenario.workers[1].machine.run("ls /dev/mapper/keymesh-*")?;
         scenario.install()?;

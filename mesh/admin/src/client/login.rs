@@ -2,7 +2,6 @@
 
 use keymesh_wire::body::{ClientProtocol, LoginRule, NewClient};
 use keymesh_wire::time::Millis;
-use keymesh_wire::volumes::AUDIENCE;
 
 use super::add::Registration;
 use super::configuration::Configuration;
@@ -59,8 +58,7 @@ impl LoginOptions {
             None => self.claims.clone(),
         };
         let tokens = rule::parse(part, issuer.ok_or_else(|| missing("--issuer NAME"))?, &claims)?;
-        let is_namespace = tokens.claims.get("sub").is_some_and(|subject| subject.ends_with('*'));
-        let audience = audience.map(|audience| audience.trim()).or(is_namespace.then_some(AUDIENCE));
+        let audience = audience.map(|audience| audience.trim());
         let login = LoginRule {
             tokens,
             audience: audience.ok_or_else(|| missing("--audience TEXT, such as the gateway's name"))?.to_owned(),

@@ -1,13 +1,13 @@
 //! Keeps the volumes of each Kubernetes namespace in a keyring of their own, because all clients of a keyring see its secrets.
 
-use keymesh_wire::body::{ClientOperation, KeyState, LoginRule, NewClient};
+use keymesh_wire::body::{ClientOperation, KeyState, LoginRule, Named, NewClient};
 use keymesh_wire::gateway::INDEX_KEY;
 use keymesh_wire::gateway::names::key_name;
 use keymesh_wire::volumes::{AUDIENCE, object_name};
 
 use crate::error::AdminError;
 use crate::session::partial_tenant::PartialTenant;
-use crate::text::names::{joined, keyring_path};
+use crate::text::names::{joined, keyring_path, namespace_path};
 
 /// The operations that a client for volumes needs.
 pub(crate) const OPERATIONS: [ClientOperation; 2] = [ClientOperation::Read, ClientOperation::Write];
@@ -72,27 +72,46 @@ pub(crate) fn check_neighbours<'c>(
     Ok(())
 }
 
-/// Refuses the first client for volumes in a keyring that has other keys.
+/// Refuses the first client for volumes in a keyring with other keys, and the first other client in one with keys of volumes.
 pub(crate) fn check_keys(part: &mut PartialTenant, client: &NewClient) -> Result<(), AdminError> {
-    let tenant = part.tenant();
+    let (tenant, is_for_volumes) = (part.tenant(), rule_of(client).is_some());
     let mut present = tenant.loaded_clients().get(&client.keyring).into_iter().flat_map(|all| all.values());
-    if rule_of(client).is_none()
-        || !tenant.keyrings().contains_key(&client.keyring)
-        || present.any(|other| rule_of(&other.new).is_some())
+    if !tenant.keyrings().contains_key(&client.keyring)
+        || present.any(|other| rule_of(&other.new).is_some() == is_for_volumes)
     {
         return Ok(());
     }
     part.load_keys(Some(client.keyring))?;
     let keys = part.tenant().loaded_keys().values();
     let mut keys = keys.filter(|key| key.keyring == client.keyring && key.state != KeyState::Destroyed);
-    match keys.find(|key| !key.names.iter().any(|name| name == INDEX_KEY || is_key_of_volume(name))) {
-        None => Ok(()),
-        Some(other) => {
-            let (path, name) = (keyring_path(part.tenant(), &client.keyring), joined(&other.names));
-            Err(AdminError::usage(format!("keyring {path} has other keys than those of volumes, such as {name}"))
-                .hint(OWN_KEYRING))
-        }
-    }
+    let fits = |name: &String| name == INDEX_KEY || is_key_of_volume(name) == is_for_volumes;
+    let Some(other) = keys.find(|key| !key.names.iter().any(fits)) else { return Ok(()) };
+    let (path, name) = (keyring_path(part.tenant(), &client.keyring), joined(&other.names));
+    Err(match is_for_volumes {
+        true => AdminError::usage(format!("keyring {path} has other keys than those of volumes, such as {name}"))
+            .hint(OWN_KEYRING),
+        false => AdminError::usage(format!("keyring {path} has the keys of Kubernetes volumes, such as {name}"))
+            .hint(format!("name another keyring; a client for these volumes needs the audience {AUDIENCE}")),
+    })
+}
+
+/// Refuses a new name for a namespace or keyring, if the path of a keyring for volumes would change.
+pub(crate) fn check_renaming(part: &mut PartialTenant, object: Named) -> Result<(), AdminError> {
+    let start = match object {
+        Named::Namespace(id) => namespace_path(part.tenant(), id),
+        Named::Keyring(id) => keyring_path(part.tenant(), &id),
+        Named::Key(_) => return Ok(()),
+    };
+    part.load_clients()?;
+    let clients = part.tenant().loaded_clients().values().flat_map(|all| all.values()).map(|client| &client.new);
+    let mut paths =
+        clients.filter(|client| rule_of(client).is_some()).map(|client| keyring_path(part.tenant(), &client.keyring));
+    paths.find(|path| format!("{path}/").starts_with(&format!("{start}/"))).map_or(Ok(()), |path| {
+        Err(AdminError::usage(format!(
+            "keymesh-csi finds the keyring {path} by its path, so its volumes would no longer mount"
+        ))
+        .hint("keep the name, or pass --force to restore the one that keymesh-csi expects"))
+    })
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use keymesh_advisor::partial_state::PartialState;
+use keymesh_mesh::state::tenant::Key;
 use keymesh_wire::body::KeyState;
 use keymesh_wire::gateway::names::key_name;
 use keymesh_wire::ids::{KeyId, KeyringId};
@@ -15,6 +16,7 @@ use keymesh_wire::volumes::{MARK, object_name, secret_path};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::index_users::is_index;
 use crate::client::volumes::{can_write, is_key_of_volume, rule_of};
 use crate::error::AdminError;
 use crate::session::connect::NodeSelection;
@@ -22,7 +24,7 @@ use crate::session::env::Env;
 use crate::session::partial_tenant::{self, PartialTenant};
 use crate::text::Render;
 use crate::text::format::{abridged, count, list_words, printable};
-use crate::text::names::key_path;
+use crate::text::names::{key_path, keyring_path};
 use crate::text::table::{Table, cell};
 use crate::text::time::moment;
 use crate::text::view::View;
@@ -30,15 +32,18 @@ use crate::text::words::state_word;
 
 /// The largest list, which is enough for 50,000 volumes.
 const FILE_BYTES: usize = 256 << 20;
-const EXPECTED: &str = "the output of `kubectl get persistentvolumes,volumesnapshotcontents -o json`";
+const EXPECTED: &str =
+    "the output of `kubectl get persistentvolumes -o json`, with volumesnapshotcontents if the cluster has them";
 
 /// The keys of a cluster's volumes, with what needs them.
 #[derive(Debug, Serialize)]
 pub struct Comparison {
-    issuer: String,
+    issuer: Option<String>,
     keys: Vec<Entry>,
     /// The volumes and snapshots that have no key of their own, and may need any other.
     without_key: Vec<String>,
+    /// The listed keyrings in which no cluster creates keys any more.
+    without_client: BTreeSet<String>,
     /// The number of snapshots in the list.
     snapshots: usize,
 }
@@ -73,9 +78,15 @@ pub fn with_cluster(env: &Env, file: &Path, issuer: Option<&str>) -> Result<Comp
 fn compare(env: &Env, mut part: PartialTenant, users: &[User], issuer: Option<&str>) -> Result<Comparison, AdminError> {
     part.load_clients()?;
     part.warn_hidden(env, "keys");
-    let (issuer, keyrings) = keyrings_of(part.tenant(), issuer)?;
-    keyrings.iter().try_for_each(|keyring| part.load_keys(Some(*keyring)))?;
-    let tenant = part.tenant();
+    // A keyring keeps its keys when its client is revoked.
+    part.load_keys(None)?;
+    let (tenant, mut writers) = (part.tenant(), writers(part.tenant()));
+    let issuer = choose(&writers, issuer)?;
+    let own = issuer.as_ref().and_then(|issuer| writers.remove(issuer.as_str())).unwrap_or_default();
+    let of_volumes = tenant.loaded_keys().values().filter(|key| is_listed(key)).map(|key| key.keyring);
+    let unused =
+        BTreeSet::from_iter(of_volumes.filter(|id| !writers.values().chain([&own]).any(|used| used.contains(id))));
+    let keyrings = &own | &unused;
     let mut by_name: BTreeMap<String, Vec<&User>> = BTreeMap::new();
     for (user, secret) in users.iter().filter_map(|user| Some((user, user.secret.as_ref()?))) {
         by_name.entry(key_name(&object_name(secret))).or_default().push(user);
@@ -83,57 +94,67 @@ fn compare(env: &Env, mut part: PartialTenant, users: &[User], issuer: Option<&s
     let (mut keys, mut matched) = (Vec::new(), BTreeSet::new());
     for (id, key) in tenant.loaded_keys().iter().filter(|(_, key)| keyrings.contains(&key.keyring)) {
         let its = Vec::from_iter(key.names.iter().filter_map(|name| by_name.get(name)).flatten());
-        let is_listed = key.names.iter().any(|name| is_key_of_volume(name)) && key.state != KeyState::Destroyed;
         matched.extend(its.iter().map(|user| &user.title));
-        keys.extend((is_listed || !its.is_empty()).then(|| Entry {
+        let index = is_index(key).then(|| "all keys of its keyring".to_owned());
+        keys.extend((is_listed(key) || !its.is_empty() || index.is_some()).then(|| Entry {
             key: *id,
             path: key_path(tenant, id),
             state: key.state,
             created: key.versions.first().map(|first| first.time),
             secret: its.first().and_then(|user| user.secret.clone()),
-            needed_by: its.iter().map(|user| user.title.clone()).collect(),
+            needed_by: its.iter().map(|user| user.title.clone()).chain(index).collect(),
         }));
     }
     // Of two keys that gateways created for one volume at the same time, they deactivate one.
     let active =
         BTreeSet::from_iter(keys.iter().filter(|one| one.state == KeyState::Active).map(|one| one.path.clone()));
-    keys.retain(|one| one.state == KeyState::Active || !active.contains(&one.path));
+    keys.retain(|one| match one.state {
+        KeyState::Active => !tenant.loaded_keys().get(&one.key).is_some_and(|key| is_index(key)),
+        _ => !active.contains(&one.path),
+    });
     keys.sort_by(|one, other| one.order().cmp(&other.order()));
     let without_key = users.iter().filter(|user| !matched.contains(&user.title)).map(|user| user.title.clone());
     let snapshots = users.iter().filter(|user| user.is_snapshot).count();
-    Ok(Comparison { issuer, keys, without_key: without_key.collect(), snapshots })
+    let without_client = unused.iter().map(|keyring| keyring_path(tenant, keyring)).collect();
+    Ok(Comparison { issuer, keys, without_key: without_key.collect(), without_client, snapshots })
 }
 
-/// Returns the cluster's issuer, and the keyrings in which its namespaces create keys.
-fn keyrings_of(tenant: &PartialState, named: Option<&str>) -> Result<(String, BTreeSet<KeyringId>), AdminError> {
-    let mut all: BTreeMap<&str, BTreeSet<KeyringId>> = BTreeMap::new();
+fn is_listed(key: &Key) -> bool {
+    key.names.iter().any(|name| is_key_of_volume(name)) && key.state != KeyState::Destroyed
+}
+
+/// The keyrings in which namespaces create keys, by their cluster's issuer.
+type Writers<'t> = BTreeMap<&'t str, BTreeSet<KeyringId>>;
+
+fn writers(tenant: &PartialState) -> Writers<'_> {
+    let mut all = Writers::new();
     let clients = tenant.loaded_clients().values().flat_map(BTreeMap::values).map(|client| &client.new);
     for (client, rule) in clients.filter(|client| can_write(client)).filter_map(|one| Some((one, rule_of(one)?))) {
         all.entry(&rule.tokens.issuer).or_default().insert(client.keyring);
     }
+    all
+}
+
+/// Returns the cluster's issuer, unless no cluster creates keys.
+fn choose(all: &Writers<'_>, named: Option<&str>) -> Result<Option<String>, AdminError> {
     let issuers = Vec::from_iter(all.keys().map(|issuer| (*issuer).to_owned()));
     let issuer = match (named, issuers.as_slice()) {
-        (_, []) => {
-            return Err(AdminError::usage("no client creates keys for volumes")
-                .hint("admit a namespace with `keymesh client add --kubernetes-namespace`"));
-        }
+        (_, []) => return Ok(None),
         (None, [only]) => only.as_str(),
         (Some(named), _) if all.contains_key(named) => named,
         _ => {
-            return Err(AdminError::usage(format!(
-                "the clients for volumes have the issuers {}",
-                list_words(&issuers)
-            ))
-            .hint("name the one of this cluster with --issuer"));
+            let what = format!("the clients for volumes have the issuers {}", list_words(&issuers));
+            return Err(AdminError::usage(what).hint("name the one of this cluster with --issuer"));
         }
     };
-    let own = all.remove(issuer).unwrap_or_default();
-    if let Some((other, _)) = all.iter().find(|(_, keyrings)| !keyrings.is_disjoint(&own)) {
+    if let Some((other, _)) =
+        all.iter().find(|(other, keyrings)| **other != issuer && !keyrings.is_disjoint(&all[issuer]))
+    {
         let what =
             format!("the cluster {other} also creates keys in the keyrings of {issuer}, and may need any of them");
         return Err(AdminError::usage(what).hint("first give its clients only the operation `read`, or revoke them"));
     }
-    Ok((issuer.to_owned(), own))
+    Ok(Some(issuer.to_owned()))
 }
 
 /// Reads the encrypted volumes in a list of `kubectl`, and the snapshots unless their volume is known to be plain.
@@ -193,7 +214,7 @@ impl Render for Comparison {
             let users = if needed_by.is_empty() { "nothing in the list".to_owned() } else { abridged(needed_by) };
             table.row([path.clone(), state_word(*state).to_owned(), cell(created.map(moment)), users]);
         }
-        let mut lines = vec![table.text(view, &format!("the cluster {} has no keys of volumes yet", self.issuer))];
+        let mut lines = vec![table.text(view, "the cluster has no keys of volumes yet")];
         let missed = self.keys.iter().filter(|key| key.is_missed());
         lines.extend(
             missed.map(|key| format!("PROBLEM: {0} is needed, but not active; see `keymesh key show {0}`", key.path)),
@@ -203,6 +224,10 @@ impl Render for Comparison {
                 "NOTE: these have no key of their own, so they are new, plain, or copies that need the key of their source: {}",
                 abridged(&self.without_key)
             )));
+        }
+        if !self.without_client.is_empty() {
+            let keyrings = abridged(&Vec::from_iter(self.without_client.iter().cloned()));
+            lines.push(format!("NOTE: these keyrings have no client for a namespace's own volumes, and may be another cluster's: {keyrings}"));
         }
         let unmatched = self.keys.iter().filter(|key| key.needed_by.is_empty()).count();
         if unmatched > 0 {

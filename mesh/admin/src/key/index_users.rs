@@ -1,4 +1,4 @@
-//! Finds the keys whose attributes need an older version of `.index`.
+//! Finds the keys whose attributes need a version of `.index`.
 //!
 //! Without its attributes, a client's key cannot be used at all. Gateways keep `.index` in memory and clients can be idle, so no
 //! request shows this need.
@@ -6,12 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_mesh::state::tenant::{Key, KeyVersion};
+use keymesh_wire::body::KeyState;
 use keymesh_wire::gateway::{INDEX_KEY, index_version};
 use keymesh_wire::ids::{BlobHash, KeyId, KeyringId, VersionId};
 
 use crate::error::AdminError;
+use crate::session::change_set::BaseState as _;
 use crate::session::connect::FetchedDocument;
 use crate::session::env::Env;
+use crate::session::partial_tenant::PartialTenant;
 use crate::session::snapshot::Source;
 use crate::text::format::abridged;
 use crate::text::names::key_path;
@@ -53,8 +56,7 @@ impl IndexUsers {
     /// Says why a version has to stay, if attributes may need it.
     pub fn need(&self, held: &FetchedDocument, (id, key, version): (&KeyId, &Key, &KeyVersion)) -> Option<String> {
         let (tenant, version) = (held.tenant(), version.wrapped.version);
-        let users = [Some(version), None].into_iter().filter_map(|named| self.0.get(&(key.keyring, named))).flatten();
-        let paths = Vec::from_iter(users.filter(|_| is_index(key)).map(|user| key_path(tenant, user)));
+        let paths = Vec::from_iter(self.of(key, version).map(|user| key_path(tenant, user)));
         (!paths.is_empty()).then(|| {
             format!(
                 "version {version} of {} stays, because gateways need it for these keys: {}; let their clients write or rotate \
@@ -64,8 +66,32 @@ impl IndexUsers {
             )
         })
     }
+
+    fn of(&self, key: &Key, version: VersionId) -> impl Iterator<Item = &KeyId> {
+        let users = [Some(version), None].into_iter().filter_map(|named| self.0.get(&(key.keyring, named))).flatten();
+        users.filter(|_| is_index(key))
+    }
 }
 
-fn is_index(key: &Key) -> bool {
+/// Refuses to destroy `.index` while other keys need it.
+pub(crate) fn check_destruction(env: &Env, part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
+    if !part.tenant().loaded_keys().get(id).is_some_and(|key| is_index(key) && key.state != KeyState::Destroyed) {
+        return Ok(());
+    }
+    part.read_whole(env)?;
+    let held = part.fetched().expect("it was just read");
+    let Some(key) = held.tenant().keys.get(id) else { return Ok(()) };
+    let all = IndexUsers::read(env, held, [&**key].into_iter())?;
+    let users = BTreeSet::from_iter(key.versions.iter().flat_map(|version| all.of(key, version.wrapped.version)));
+    let paths = Vec::from_iter(users.into_iter().map(|user| key_path(held.tenant(), user)));
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let what =
+        format!("without {}, gateways could not use these keys: {}", key_path(held.tenant(), id), abridged(&paths));
+    Err(AdminError::usage(what).hint("destroy them first, and repeat this once they are erased"))
+}
+
+pub(super) fn is_index(key: &Key) -> bool {
     key.has_name(key.keyring, INDEX_KEY)
 }

@@ -427,6 +427,9 @@ fn logins_to_end(tenant: &PartialState, gateways: &BTreeSet<PrincipalId>) -> Vec
     let shared = shared.filter(|client| client.new.gateways.iter().any(|other| !gateways.contains(other)));
     let lines = shared.filter_map(|client| {
         let step = client.new.credentials.iter().find_map(|credential| match credential {
+            Credential::Login(rule) if rule.is_for_volumes() => Some(
+                "tokens and sessions; the tokens expire in ten minutes, and another --max-age then ends the sessions",
+            ),
             Credential::Login(_) => Some("tokens and sessions; to end them, give it a rule with a new --audience"),
             Credential::Secret(_) => {
                 Some("secret and sessions; to end them, give it a new secret, and then pass --drop-old")

@@ -72,7 +72,7 @@ pub(crate) struct Rename {
     /// New name
     #[arg(value_parser = new_name)]
     name: String,
-    /// Rename a key even if clients of gateways find it by its name
+    /// Rename it even if clients of gateways find it by its name
     #[arg(long)]
     force: bool,
 }

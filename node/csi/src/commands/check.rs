@@ -53,10 +53,13 @@ impl Check {
         }
         for namespace in namespaces {
             let keyring = config.keyring.of(namespace);
-            let listed = cluster::log_in(config, gateways, namespace)
-                .and_then(|session| session.list().map(drop).map_err(|failure| advise_audit(failure, &keyring)));
-            let listed = listed.map_err(|failure| failure.reworded(|text| format!("namespace {namespace}: {text}")));
-            report.add(&format!("namespace {namespace} logs in, and lists the keys in {keyring}"), listed);
+            for gateway in gateways.each() {
+                let title = format!("namespace {namespace} at {}", gateway.addresses[0].authority());
+                let listed = cluster::log_in(config, &gateway, namespace)
+                    .and_then(|session| session.list().map(drop).map_err(|failure| advise_audit(failure, &keyring)));
+                let listed = listed.map_err(|failure| failure.reworded(|text| format!("{title}: {text}")));
+                report.add(&format!("{title} logs in, and lists the keys in {keyring}"), listed);
+            }
         }
         let proxy = proxy_name(&config.driver);
         report.lines.push(format!(

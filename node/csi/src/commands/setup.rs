@@ -252,7 +252,7 @@ fn scripts(context: &str, driver: &str, daemon_set: &Value) -> [String; 2] {
          kubectl delete --ignore-not-found --filename class.json\n{no_tokens}{own_socket}\
          kubectl delete --ignore-not-found --filename proxy.json\n\
          others=$(kubectl get --namespace {NAMESPACE} daemonsets --output name)\n\
-         [ -n \"$others\" ] || kubectl delete --ignore-not-found --wait=false --filename shared.json\n"
+         [ -n \"$others\" ] || kubectl delete --ignore-not-found --filename shared.json\n"
     );
     [install, undo]
 }

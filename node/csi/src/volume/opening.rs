@@ -207,8 +207,8 @@ impl Opening<'_> {
                  If its header was destroyed, run on this node: {restore}"
             ),
             Refusal::LostSecret => format!(
-                "{device} is encrypted, but its secret {secret} is not in {keyring}. No new key is created; `keymesh-rescue` may \
-                 find it in a backup"
+                "{device} is encrypted, but its secret {secret} is not in {keyring}. No new key is created. If the keyring was \
+                 renamed, restore its name; otherwise `keymesh-rescue` may find the secret in a backup"
             ),
             Refusal::WrongKey => format!(
                 "its key does not open the header on {device}. Check that the right disk is attached. If its header is damaged, run \

@@ -16,7 +16,7 @@ use super::request::Verb;
 use super::secret::timestamp;
 use super::sessions::{Login, SESSION_DURATION, Sessions, log_in, unknown_client};
 use super::token::Token;
-use crate::service::{KeyService, RegisteredClient};
+use crate::service::{Health, KeyService, RegisteredClient};
 
 const OTHER_LOGIN: &str = "keymesh has only the login methods `kubernetes`, `jwt` and `approle`; send `role` and `jwt`, or \
                            use AppRole with the mount path `auth/approle`";
@@ -46,6 +46,10 @@ pub(super) async fn login_with_token(
 ) -> Outcome {
     if fields.text("jwt")?.is_none() {
         return Err(Failure::invalid(OTHER_LOGIN));
+    }
+    // Its sessions would work at no gateway, so let the client log in at another one.
+    if let Health::Rejected { .. } = service.health() {
+        return Err(Failure::unavailable("the custodians refuse this gateway; use another one"));
     }
     let (token, role) = (SecretBytes::from_string(required(fields, "jwt")?), required(fields, "role")?);
     let clients = service.clients(ClientProtocol::Vault);

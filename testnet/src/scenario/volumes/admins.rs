@@ -10,8 +10,8 @@ use keymesh_wire::volumes::{AUDIENCE, object_name, secret_path};
 use serde_json::Value;
 use xts_mode::{Xts128, get_tweak_default};
 
-use super::Volumes;
 use super::site::KEYRINGS;
+use super::{BLANK, Volumes, list_of, write};
 use crate::binaries::workspace;
 use crate::csi::cluster::VolumeCluster;
 use crate::csi::driver::NAME;
@@ -78,6 +78,35 @@ fn while_encrypted<T>(disk: &Disk, header: &Value, act: impl FnOnce() -> T) -> R
     around().map_err(TestnetError::io("change", disk.device.path()))
 }
 
+pub(super) const MISTAKES: Step<Volumes> = Step {
+    name: "mistakes",
+    title: "Commands that would cut volumes off from their keys are refused, and keys stay visible without their client",
+    run: |scenario, _| {
+        let (site, pod) = (&scenario.site, scenario.pod("blog", "web"));
+        let admit = "payments/volumes/blog volumes --issuer prod --kubernetes-namespace blog";
+        site.admit(admit)?;
+        let disk = scenario.worker().disk("blog", BLANK)?;
+        scenario.soon("the admission", || write(&scenario.worker().publish(&disk, &pod)?))?;
+        scenario.worker().release(&disk, &pod)?;
+        for (line, reason) in [
+            ("key destroy payments/volumes/blog/.index --yes", "could not use these keys"),
+            ("rename payments/volumes/blog other", "no longer mount"),
+            ("rename payments/volumes other", "no longer mount"),
+            ("client add payments/volumes/blog volumes --audience other", "keys of Kubernetes volumes"),
+        ] {
+            let said = site.admin(line).unwrap_or_else(|error| format!("refused: {error}"));
+            promised!(said.starts_with("refused") && said.contains(reason), "`{line}`: {said}");
+        }
+        site.admin("client revoke payments/volumes/blog volumes --yes")?;
+        promised!(site.compare("prod", &list_of(&disk))?[0]["secret"].is_string(), "`key compare` misses the key");
+        site.admin("key suspend payments/volumes/blog/.index")?;
+        promised!(site.admin("key compare volumes.json --issuer prod").is_err(), "`key compare` misses the suspension");
+        site.admin("key resume payments/volumes/blog/.index")?;
+        site.admit(admit)?;
+        scenario.soon("the second admission", || scenario.expect_file(&disk, &pod))
+    },
+};
+
 const REAL_KEYRINGS: &str = "payments/volumes/real-{namespace}";
 
 /// Checks the set-up in a cluster without nodes, for which `check` can only say that no pod is ready.
@@ -91,7 +120,6 @@ test -z "$(check --namespace shop | grep -v 'on 0 of 0 nodes')"
 check --namespace shop2 | grep 'client add payments/volumes/real-shop2'
 sh keymesh-volumes/undo.sh
 specs | diff before -
-until ! kubectl get namespace keymesh-csi; do sleep 0.5; done
 sh keymesh-volumes/install.sh
 kubectl annotate storageclass keymesh storageclass.kubernetes.io/is-default-class=true"#;
 
@@ -103,6 +131,18 @@ pub(super) const CLUSTER: Step<Volumes> = Step {
         report.say(scenario.site.set_up(&cluster, REAL_KEYRINGS)?);
         cluster.run(INSTALL)?;
         refuse_plain_volumes(scenario, &cluster)?;
+        let (site, check) =
+            (&scenario.site, "keymesh-csi check --config keymesh-volumes/csi.toml --namespace shop2 || true");
+        let first = &site.logins.gateways[0].instance.subject;
+        site.admin(&format!("client add payments/volumes/real-shop2 volumes --issuer real --kubernetes-namespace shop2 --gateway {first}"))?;
+        site.net().wait("a problem with only the second gateway", TIMEOUT, || {
+            let found = cluster.run(check)?;
+            Ok(if found.contains("ok: namespace shop2") && found.contains("PROBLEM: namespace shop2") {
+                Ok(())
+            } else {
+                Err(found)
+            })
+        })?;
 
         scenario.configure(REAL_KEYRINGS, "")?;
         let template = scenario.pod("shop", "web");

@@ -9,7 +9,6 @@ use crate::csi::worker::Pod;
 use crate::error::{TestnetError, promised};
 use crate::released;
 use crate::report::Step;
-use crate::testnet::TIMEOUT;
 
 /// More programs than the proxy runs for one volume.
 const MAX_CALLS: usize = 40;
@@ -86,9 +85,7 @@ pub(super) const BACKUP: Step<Volumes> = Step {
         }
         scenario.expect_file(&used, &pod)?;
         worker.run("rm $0; mv $0.away $0", &[&bucket])?;
-        scenario.site.net().wait("the backup", TIMEOUT, || {
-            Ok(worker.publish(&new, &pod).map(drop).map_err(|error| error.to_string()))
-        })?;
+        scenario.soon("the backup", || write(&worker.publish(&new, &pod)?))?;
         Ok(worker.release(&new, &pod)?)
     },
 };
@@ -97,13 +94,34 @@ pub(super) const RELEASED: Step<Volumes> = Step {
     name: "released",
     title: "Through gateways of 0.5.0, nothing is formatted",
     run: |scenario, report| {
-        let (pod, net) = (scenario.pod("shop", "web"), &mut scenario.site.logins.mesh.net);
-        net.binaries.gateway = released::programs(&net.binaries)?.gateway;
+        let (pod, today) = (scenario.pod("shop", "web"), scenario.site.net().binaries.clone());
+        scenario.site.logins.mesh.net.binaries.gateway = released::programs(&today)?.gateway;
         scenario.site.logins.start_gateways()?;
         scenario.configure(super::KEYRINGS, "")?;
         report.say(
             scenario.expect_refusal(&scenario.worker().disk("old", BLANK)?, &pod, "the gateway refuses")?.message(),
         );
-        Ok(())
+        scenario.site.logins.mesh.net.binaries = today;
+        scenario.site.logins.start_gateways()
+    },
+};
+
+pub(super) const REVOKED: Step<Volumes> = Step {
+    name: "revoked",
+    title: "A revoked gateway that still runs blocks no volume, not even one whose key it stored",
+    run: |scenario, report| {
+        scenario.restart(|_| ())?;
+        let (site, pod) = (&scenario.site, scenario.pod("shop", "web"));
+        let disk = scenario.used("inherited", &pod)?;
+        let advice =
+            site.admin(&format!("machine revoke {} --reason stolen --yes", site.logins.gateways[0].instance.subject))?;
+        promised!(
+            advice.contains("--max-age") && !advice.contains("--audience"),
+            "the advice does not fit volumes: {advice}"
+        );
+        report.say(advice);
+        site.admin("client add payments/volumes/shop volumes --max-age 1h")?;
+        scenario.soon("the other gateway", || scenario.expect_file(&disk, &pod))?;
+        scenario.used("later", &pod).map(drop)
     },
 };

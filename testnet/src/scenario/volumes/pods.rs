@@ -4,15 +4,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use data_encoding::BASE64;
-use serde_json::json;
 
-use super::{Volumes, expect_file_in, write};
-use crate::csi::driver::NAME;
+use super::{Volumes, expect_file_in, list_of, write};
 use crate::csi::worker::{Disk, ONE_READER, Pod};
 use crate::error::{TestnetError, promised};
 use crate::report::Step;
 use crate::search::{self, Needle};
-use crate::testnet::TIMEOUT;
 
 pub(super) const LIFE: Step<Volumes> = Step {
     name: "life",
@@ -82,17 +79,10 @@ pub(super) const CLONES: Step<Volumes> = Step {
         scenario
             .site
             .admit("payments/volumes/shop clones --issuer prod --kubernetes-namespace mail --operations read")?;
-        let soon = |what, check: &dyn Fn() -> Result<(), TestnetError>| {
-            scenario.site.net().wait(what, TIMEOUT, || Ok(check().map_err(|error| error.to_string())))
-        };
-        soon("the permit", &|| scenario.expect_file(&moved, &mail))?;
+        scenario.soon("the permit", || scenario.expect_file(&moved, &mail))?;
 
-        let csi = json!({ "driver": NAME, "volumeHandle": source.id, "fsType": shop.file_system });
-        scenario.site.destroy_key(
-            "prod",
-            &json!({ "items": [{ "kind": "PersistentVolume", "spec": { "csi": csi } }] }).to_string(),
-        )?;
-        soon("the destruction", &|| scenario.expect_refusal(&source, &shop, "refuses").map(drop))?;
+        scenario.site.destroy_key("prod", &list_of(&source))?;
+        scenario.soon("the destruction", || scenario.expect_refusal(&source, &shop, "refuses").map(drop))?;
         report.say(scenario.expect_refusal(&late, &shop, "it is a copy")?.message());
         scenario.expect_file(&early, &shop).and(scenario.expect_file(&moved, &mail))?;
         scenario.expect_nothing_left()

@@ -153,6 +153,7 @@ impl From<OperationWord> for ClientOperation {
 pub fn run(env: &Env, mut add: Add) -> Result<Output, AdminError> {
     if let Some(namespace) = &add.kubernetes_namespace {
         add.protocol.get_or_insert(ProtocolWord::Vault);
+        add.audience.get_or_insert_with(|| volumes::AUDIENCE.to_owned());
         add.claim.push(format!("sub={}", volumes::all_accounts(namespace)));
     }
     let registration = Registration {
