@@ -21,14 +21,14 @@ makeIPTablesUtilChains: false
 localStorageCapacityIsolation: false
 imageGCHighThresholdPercent: 100
 evictionHard: { memory.available: 1Mi }
-syncFrequency: 10s
+nodeLeaseDurationSeconds: 1200
 runtimeRequestTimeout: 10m
 END
 cat >/etc/systemd/system/kubelet.service <<'END'
 [Unit]
 After=containerd.service
 [Service]
-ExecStart=/root/kubelet --config /root/kubelet.yaml --kubeconfig /root/kubeconfig --node-ip 10.0.2.15 \
+ExecStart=/root/kubelet --config /root/kubelet.yaml --kubeconfig /root/kubeconfig --node-ip 10.0.2.15 --housekeeping-interval 10m \
     --node-labels topology.kubernetes.io/region=eu,topology.kubernetes.io/zone=a
 Restart=always
 RestartSec=3

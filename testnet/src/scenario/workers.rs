@@ -22,8 +22,9 @@ use crate::{guest, kubernetes, wait};
 const TIMEOUT: Duration = Duration::from_secs(900);
 /// The start of all rows.
 const TEXT: &str = "confidential-row";
-/// SQLite of the worker, in a container.
-const SQLITE: &str = "env LD_LIBRARY_PATH=/host/lib/x86_64-linux-gnu /host/bin/sqlite3 /data/ledger";
+/// SQLite of the worker, in a container. With its default, a power cut can undo the last transaction.
+const SQLITE: &str =
+    "env LD_LIBRARY_PATH=/host/lib/x86_64-linux-gnu /host/bin/sqlite3 -cmd 'pragma synchronous=extra' /data/ledger";
 
 /// State that the steps share.
 #[derive(Debug)]
