@@ -242,7 +242,7 @@ const ADMIN: &[&[&str]] = &[
     &["rules"],
     &["report"],
     &["session"],
-    &["agent", "impact", "ticket"],
+    &["agent", "impact", "ticket", "volumes"],
     &["plan"],
     &["approval", "halt", "holder", "issuer", "keyring", "lift", "mesh", "policy", "role", "tenant"],
     &["audit", "evidence", "fleet", "upgrade"],

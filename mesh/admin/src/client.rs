@@ -11,7 +11,6 @@ mod place;
 pub mod protocols;
 pub mod revoke;
 mod uses;
-pub(crate) mod volumes;
 
 use keymesh_mesh::state::tenant::Client;
 use keymesh_wire::body::Scope;

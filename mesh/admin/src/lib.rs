@@ -91,6 +91,7 @@ pub mod text;
 pub mod ticket;
 #[doc(hidden)]
 pub mod upgrade;
+mod volumes;
 pub mod warning;
 
 // For files that other crates share.

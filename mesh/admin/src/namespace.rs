@@ -8,7 +8,6 @@ use keymesh_wire::body::{Body, Named, NewNamespace, Quota, Renaming, Scope};
 use keymesh_wire::ids::NamespaceId;
 use serde::Serialize;
 
-use crate::client::volumes;
 use crate::error::{AdminError, ErrorKind};
 use crate::key::of_clients;
 use crate::plan::{Draft, Plan};
@@ -22,6 +21,7 @@ use crate::text::names::namespace_path;
 use crate::text::natural_order::natural_key;
 use crate::text::table::Table;
 use crate::text::view::View;
+use crate::volumes;
 
 /// The result of `keymesh namespace list`.
 #[derive(Debug, Serialize)]

@@ -17,10 +17,10 @@ use keymesh_wire::secret::SecretBytes;
 use super::certificate;
 use super::configuration::Configuration;
 use super::credentials::{self, Issued, WrittenFiles};
+use super::gateways;
 use super::login::{self, LoginOptions};
 use super::place::Place;
 use super::protocols::{defaults, has_own_key, needs_secret};
-use super::{gateways, volumes};
 use crate::error::AdminError;
 use crate::key;
 use crate::plan::{Draft, Plan};
@@ -37,6 +37,7 @@ use crate::session::sealing::{KeyBytes, Material};
 use crate::text::format::path_text;
 use crate::text::names::joined;
 use crate::text::time::moment;
+use crate::volumes;
 
 /// A client to register. The fields are the options of `keymesh client add`. Empty ones keep their values if it exists.
 #[derive(Debug, Default)]

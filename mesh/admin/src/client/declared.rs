@@ -8,7 +8,6 @@ use keymesh_wire::ids::{KeyringId, PrincipalId};
 
 use super::place::Place;
 use super::protocols::has_own_key;
-use super::volumes;
 use crate::error::AdminError;
 use crate::key;
 use crate::plan::{Draft, Plan};
@@ -18,6 +17,7 @@ use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
 use crate::session::partial_tenant::PartialTenant;
 use crate::session::sealing::{KeyBytes, Material};
+use crate::volumes;
 
 /// The part of a registration that a file describes.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use keymesh_wire::time::Millis;
 
 use super::add::Registration;
 use super::configuration::Configuration;
-use super::volumes::can_write;
 use crate::error::AdminError;
 use crate::issuer::rule;
 use crate::session::partial_tenant::PartialTenant;
+use crate::volumes::can_write;
 
 /// Kubernetes replaces a pod's token within an hour, although it can be valid for a year.
 pub(crate) const DEFAULT_MAX_AGE: Millis = Millis::seconds(2 * 3600);

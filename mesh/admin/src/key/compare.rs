@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::index_users::is_index;
-use crate::client::volumes::{can_write, is_key_of_volume, rule_of};
 use crate::error::AdminError;
 use crate::session::connect::NodeSelection;
 use crate::session::env::Env;
@@ -29,6 +28,7 @@ use crate::text::table::{Table, cell};
 use crate::text::time::moment;
 use crate::text::view::View;
 use crate::text::words::state_word;
+use crate::volumes::{can_write, is_key_of_volume, rule_of};
 
 /// The largest list, which is enough for 50,000 volumes.
 const FILE_BYTES: usize = 256 << 20;

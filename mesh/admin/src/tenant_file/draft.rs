@@ -15,11 +15,12 @@ use super::difference::Step;
 use super::operation::{Operation, REMOVED, options_of};
 use super::setup::Present;
 use crate::change::Change;
-use crate::client::{gateways, volumes};
+use crate::client::gateways;
 use crate::error::{AdminError, ErrorKind};
 use crate::session::change_set::BaseState as _;
 use crate::session::names::parent_and_name;
 use crate::session::partial_tenant::excerpts;
+use crate::volumes;
 use crate::{fleet, role};
 
 /// The change for some differences, as far as it can be built.

@@ -18,7 +18,7 @@ use super::setup::{Client, Fleet, Holding, Present, RoleKey, Setup, TENANT, cont
 use super::team_files;
 use crate::change::comparable;
 use crate::client::login::DEFAULT_MAX_AGE;
-use crate::client::{gateways, protocols, volumes};
+use crate::client::{gateways, protocols};
 use crate::error::{AdminError, ErrorKind};
 use crate::evidence::published::Cloud;
 use crate::evidence::trust;
@@ -28,6 +28,7 @@ use crate::policy::evaluation_context;
 use crate::session::env::Env;
 use crate::session::names;
 use crate::text::format::{list_words, printable};
+use crate::volumes;
 
 const MAX_BYTES: usize = 8 * 1024 * 1024;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use super::FirstBoot;
-use super::site::Site;
+use super::site::{Site, admin};
 use crate::error::{TestnetError, promised};
 use crate::report::Step;
 use crate::scenario::scenario_mesh::ScenarioMesh;
@@ -16,7 +16,7 @@ const DISKS: (&str, &str) = ("virtio-data", "nvme-Amazon_Elastic_Block_Store_vol
 const TICKET: Duration = Duration::from_secs(360);
 
 /// Applies a module twice, the second time on a computer that lacks the file. Prints the user data. Argument: the program.
-const APPLY: &str = r#"export TF_VAR_name=web-7 TF_CLI_CONFIG_FILE=/dev/null
+const APPLY: &str = r#"export TF_VAR_name=web-7 TF_CLI_CONFIG_FILE=/dev/null TF_CLI_ARGS=-no-color
 { $0 init && $0 validate && $0 apply -auto-approve; } >&2
 test "$(stat -c %a web-7.user-data)" = 600
 $0 output -raw user_data
@@ -40,7 +40,9 @@ pub(super) const TERRAFORM: Step<FirstBoot> = Step {
 
         let mut second = site.launch_single(mesh, "second", user_data.as_bytes())?;
         second.boot("")?;
-        second.wait_until("keymesh-agent --json status | grep 'waits.:.*\"'")?;
+        second.wait_until(
+            "{ keymesh-agent --json status || true; } | grep -E 'waits.: ?\".*(ticket|enrolled|another)'",
+        )?;
         second.expect_waiting(report)?;
         let data = second.run(&format!("tr -d '\\0' </dev/disk/by-id/{} | wc -c", DISKS.1))?;
         promised!(data.trim() == "0", "the second machine has written {data} bytes to its disk");
@@ -77,13 +79,14 @@ pub(super) const ANSIBLE: Step<FirstBoot> = Step {
 
 /// Writes the manual's first block in this language to a file. Returns a shell in its directory, whose `keymesh` is the admin's.
 fn recipe(mesh: &ScenarioMesh, site: &Site, language: &str, file: &str) -> Result<Tool, TestnetError> {
+    admin(mesh, "evidence trust --join-tokens")?;
     let (page, dir) = (manual::read("other-providers.md"), mesh.net.dir.join(language));
     let block =
         page.split(&format!("```{language}\n")).nth(1).and_then(|rest| rest.split("```").next()).unwrap_or_default();
-    let (admin, seconds) =
+    let (keymesh, seconds) =
         (mesh.net.text_cli_as("admin").with(["--tenant", &mesh.tenant()?.id]).line(), TICKET.as_secs());
     let wrapper =
-        format!("#!/bin/sh\nexec {admin} \"$@\" --yes --without-tpm --valid {seconds}s {}\n", site.package_options);
+        format!("#!/bin/sh\nexec {keymesh} \"$@\" --yes --without-tpm --valid {seconds}s {}\n", site.package_options);
     let write = || {
         fs::create_dir(&dir)?;
         fs::write(dir.join(file), block.replace(DISKS.0, DISKS.1))?;
