@@ -223,11 +223,7 @@ impl Testnet {
     /// # Errors
     /// [`TestnetError::Command`] if it fails.
     pub fn text_as(&self, person: &str, line: &[&str]) -> Result<String, TestnetError> {
-        let answer = self.text_cli_as(person).run(line)?;
-        if !answer.succeeded() {
-            return Err(answer.failed());
-        }
-        Ok(String::from_utf8_lossy(&answer.stdout).trim().to_owned())
+        self.text_cli_as(person).text(line)
     }
 
     /// Returns the text output of `keymesh status`.

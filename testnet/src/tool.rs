@@ -164,10 +164,11 @@ impl Tool {
     /// Runs the program, which must succeed, and returns what it prints.
     pub(crate) fn text<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Result<String, TestnetError> {
         let answer = self.run(arguments)?;
-        answer
-            .was_sent()
-            .then(|| String::from_utf8_lossy(&answer.stdout).trim().to_owned())
-            .ok_or_else(|| answer.failed())
+        if answer.succeeded() {
+            Ok(String::from_utf8_lossy(&answer.stdout).trim().to_owned())
+        } else {
+            Err(answer.failed())
+        }
     }
 
     /// Returns the program and its options as a line for a shell.

@@ -1,4 +1,4 @@
-//! Keeps the volumes of each Kubernetes namespace in a keyring of their own, because all clients of a keyring see its secrets.
+//! Keeps the volumes of each Kubernetes namespace in a separate keyring, because all clients of a keyring see its secrets.
 
 use keymesh_wire::body::{ClientOperation, KeyState, LoginRule, Named, NewClient};
 use keymesh_wire::gateway::INDEX_KEY;
@@ -88,7 +88,7 @@ pub(crate) fn check_keys(part: &mut PartialTenant, client: &NewClient) -> Result
     let Some(other) = keys.find(|key| !key.names.iter().any(fits)) else { return Ok(()) };
     let (path, name) = (keyring_path(part.tenant(), &client.keyring), joined(&other.names));
     Err(match is_for_volumes {
-        true => AdminError::usage(format!("keyring {path} has other keys than those of volumes, such as {name}"))
+        true => AdminError::usage(format!("keyring {path} has keys that are not for volumes, such as {name}"))
             .hint(OWN_KEYRING),
         false => AdminError::usage(format!("keyring {path} has the keys of Kubernetes volumes, such as {name}"))
             .hint(format!("name another keyring; a client for these volumes needs the audience {AUDIENCE}")),

@@ -1,6 +1,6 @@
 //! The names on which gateways, admins and `keymesh-csi` agree for the volumes of Kubernetes (`docs/reference/kubernetes-volumes.md`).
 //!
-//! These volumes need no statement of their own. Each key is a secret in Vault's API, and each namespace has a client there.
+//! These volumes need no new kind of statement. Each key is a secret in Vault's API, and each namespace has a client there.
 
 use std::fmt;
 
@@ -101,7 +101,7 @@ mod tests {
 
     /// Stored keys are found by these paths, so they never change.
     #[test]
-    fn every_id_has_a_segment_of_its_own() {
+    fn every_id_is_one_distinct_segment() {
         for (id, segment) in [
             ("vol-0aB_1.x", "vol-0aB_1.x"),
             ("eu//ceph/vm-9999-pvc", "eu%2F%2Fceph%2Fvm-9999-pvc"),

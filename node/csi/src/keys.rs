@@ -37,7 +37,7 @@ pub struct VolumeSecret {
     header: Option<StoredHeader>,
 }
 
-/// What `header restore` needs.
+/// The parts of a header from which `header restore` rebuilds it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredHeader {
     /// The key that encrypts the data, as base64.
@@ -283,14 +283,14 @@ impl Reply {
     }
 
     fn failure(&self) -> Failure {
-        let said = errors_in(&self.body).unwrap_or_else(|| format!("status {}", self.status.as_u16()));
+        let reason = errors_in(&self.body).unwrap_or_else(|| format!("status {}", self.status.as_u16()));
         // Vault's API has this status for a version that is not the expected one.
-        let has_raced = self.status == StatusCode::BAD_REQUEST && said.starts_with("check-and-set");
+        let has_raced = self.status == StatusCode::BAD_REQUEST && reason.starts_with("check-and-set");
         match self.status {
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN if !has_raced => {
-                Failure::refused(format!("the gateway refuses: {said}"))
+                Failure::refused(format!("the gateway refuses: {reason}"))
             }
-            _ => Failure::unavailable(format!("the gateway cannot serve now: {said}")),
+            _ => Failure::unavailable(format!("the gateway cannot serve now: {reason}")),
         }
     }
 }
@@ -310,7 +310,7 @@ pub fn advise_admission(failure: Failure, keyring: &str, namespace: &str) -> Fai
     }
     failure.reworded(|text| {
         format!(
-            "{text}. An admission takes up to a minute. For that, an admin runs: keymesh client add {keyring} volumes \
+            "{text}. Gateways newer than 0.5.0 accept the namespace within a minute after an admin runs: keymesh client add {keyring} volumes \
              --kubernetes-namespace {namespace} --issuer CLUSTER --gateway GATEWAY..."
         )
     })
@@ -322,7 +322,7 @@ pub fn advise_audit(failure: Failure, keyring: &str) -> Failure {
         return failure;
     }
     failure.reworded(|text| {
-        format!("{text}. An admin checks the keyring {keyring}: its policy, `keymesh client list {keyring}` and `keymesh audit`")
+        format!("{text}. An admin checks the keyring {keyring}: its policy, the key's state in `keymesh key compare`, and `keymesh audit`")
     })
 }
 

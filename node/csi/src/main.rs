@@ -46,7 +46,7 @@ Example:
   keymesh-csi setup hcloud-volumes --gateway https://gw-1:8200 https://gw-2:8200 --authority gw-1.pem gw-2.pem \\
       --keyring 'prod/volumes/{namespace}' --image registry.example.com/keymesh-csi:VERSION")]
     Setup(Box<setup::Setup>),
-    /// Say what is missing in the cluster, or on a worker
+    /// Check the set-up of the cluster, or of a worker
     #[command(after_help = "Example:\n  keymesh-csi check --config keymesh-volumes/csi.toml --namespace shop")]
     Check(check::Check),
     /// Store the keys of all volumes under their keyring's present root, after `keymesh root replace`

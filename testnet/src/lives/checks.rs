@@ -3,7 +3,7 @@
 use super::fault::{Check, Fault};
 use super::life::{Life, list, text};
 use super::model::{Data, FIRST_KEY, FIRST_MACHINE, KeyState, NodeState};
-use super::steps::{answers, disaster, disks, fleets, second_tenant};
+use super::steps::{answers, disaster, disks, fleets, logins, second_tenant};
 use crate::tool::Json;
 
 /// Days after which `status` has to ask for a new backup.
@@ -59,6 +59,7 @@ pub(crate) fn open(life: &Life, name: &str, data: &Data) -> Result<bool, Fault> 
         Data::Machine(data) => Ok(life.get(&data.machine, &data.key, Some(&data.version.id))?.hex == data.version.hex),
         Data::Ciphertext(ciphertext) => Ok(life.vault()?.decrypt(ciphertext)? == name),
         Data::Secret => Ok(life.vault()?.read(name)?.1 == name),
+        Data::VolumeKey(key) => Ok(logins::ask_as_pod(life, (name, key), ("GET", ""), None, 200)?["key"] == name),
         Data::Tang(binding) => Ok(binding.send(life.running_gateway().tang).map(|()| true)?),
     }
 }

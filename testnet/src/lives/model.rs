@@ -128,6 +128,8 @@ pub(crate) enum Data {
     Ciphertext(String),
     /// An entry of Vault's key-value store. Its path and its password are its name.
     Secret,
+    /// The key of a Kubernetes volume. It equals the name of its cluster, which signs tokens with this key.
+    VolumeKey(std::sync::Arc<keymesh_clouds::Signer>),
     Tang(TangBinding),
 }
 
@@ -250,7 +252,7 @@ impl Model {
             Data::Machine(data) => {
                 backup.versions.contains(&data.version.id) || (then.data.contains_key(name) && !data.was_warned)
             }
-            Data::Ciphertext(_) | Data::Secret | Data::Tang(_) => then.data.contains_key(name),
+            Data::Ciphertext(_) | Data::Secret | Data::VolumeKey(_) | Data::Tang(_) => then.data.contains_key(name),
         });
         self.forget_orphans();
         self.has_clients &= then.has_clients;

@@ -79,7 +79,7 @@ pub(super) fn configuration(role: &str, host: &str) -> (Option<Configuration>, S
     (Some(Configuration::Public(text)), instructions)
 }
 
-/// Says what a client for volumes permits.
+/// Describes the rights of a client for volumes.
 pub(super) fn for_volumes(rule: &LoginRule, client: &NewClient, keyring: &str) -> String {
     let namespace = rule.whole_namespace().unwrap_or_default();
     let (what, needs) = match can_write(client) {

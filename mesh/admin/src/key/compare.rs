@@ -40,7 +40,7 @@ const EXPECTED: &str =
 pub struct Comparison {
     issuer: Option<String>,
     keys: Vec<Entry>,
-    /// The volumes and snapshots that have no key of their own, and may need any other.
+    /// The volumes and snapshots without a key, which may need the key of any other.
     without_key: Vec<String>,
     /// The listed keyrings in which no cluster creates keys any more.
     without_client: BTreeSet<String>,
@@ -221,7 +221,7 @@ impl Render for Comparison {
         );
         if !self.without_key.is_empty() {
             lines.push(printable(&format!(
-                "NOTE: these have no key of their own, so they are new, plain, or copies that need the key of their source: {}",
+                "NOTE: these have no key yet, so they are new, plain, or copies that need their source's key: {}",
                 abridged(&self.without_key)
             )));
         }

@@ -73,7 +73,7 @@ impl IndexUsers {
     }
 }
 
-/// Refuses to destroy `.index` while other keys need it.
+/// Refuses to destroy `.index` while other keys or a client need it.
 pub(crate) fn check_destruction(env: &Env, part: &mut PartialTenant, id: &KeyId) -> Result<(), AdminError> {
     if !part.tenant().loaded_keys().get(id).is_some_and(|key| is_index(key) && key.state != KeyState::Destroyed) {
         return Ok(());
@@ -84,12 +84,17 @@ pub(crate) fn check_destruction(env: &Env, part: &mut PartialTenant, id: &KeyId)
     let all = IndexUsers::read(env, held, [&**key].into_iter())?;
     let users = BTreeSet::from_iter(key.versions.iter().flat_map(|version| all.of(key, version.wrapped.version)));
     let paths = Vec::from_iter(users.into_iter().map(|user| key_path(held.tenant(), user)));
-    if paths.is_empty() {
-        return Ok(());
+    let path = key_path(held.tenant(), id);
+    if !paths.is_empty() {
+        let what = format!("without {path}, gateways could not use these keys: {}", abridged(&paths));
+        return Err(AdminError::usage(what).hint("destroy them first, and repeat this once they are erased"));
     }
-    let what =
-        format!("without {}, gateways could not use these keys: {}", key_path(held.tenant(), id), abridged(&paths));
-    Err(AdminError::usage(what).hint("destroy them first, and repeat this once they are erased"))
+    // Gateways keep it in memory, and would store further keys under it.
+    let mut clients = held.tenant().clients.get(&key.keyring).into_iter().flat_map(|all| all.values());
+    clients.find(|client| client.new.index == Some(*id)).map_or(Ok(()), |client| {
+        let what = format!("the client {} needs {path} for each key that it creates", client.new.name);
+        Err(AdminError::usage(what).hint("first run `keymesh client revoke` for it"))
+    })
 }
 
 pub(super) fn is_index(key: &Key) -> bool {

@@ -1,4 +1,4 @@
-//! `keymesh-csi check`: says what is missing, in a cluster or on one worker. It changes nothing.
+//! `keymesh-csi check`: reports missing settings and programs, in a cluster or on one worker. It changes nothing.
 
 use std::path::Path;
 

@@ -21,9 +21,9 @@ pub(super) fn kubectl(arguments: &[&str]) -> Result<String> {
         Failure::refused(format!("cannot run kubectl: {error}; install it, and let its current context be the cluster"))
     })?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let said = said.trim().lines().last().unwrap_or_default();
-        return Err(Failure::failed(format!("`kubectl {}` failed: {said}", arguments.join(" "))));
+        let reason = String::from_utf8_lossy(&output.stderr);
+        let reason = reason.trim().lines().last().unwrap_or_default();
+        return Err(Failure::failed(format!("`kubectl {}` failed: {reason}", arguments.join(" "))));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -73,7 +73,7 @@ pub(super) fn shared() -> [Value; 3] {
     ]
 }
 
-/// Returns the proxy's ConfigMap with these `files`, and its DaemonSet. That runs wherever the `driver`'s DaemonSet does.
+/// Returns the proxy's ConfigMap with these `files`, and its DaemonSet. That runs on the same nodes as the `driver`'s.
 pub(super) fn proxy(config: &Config, files: Value, image: &str, driver: &Value) -> [Value; 2] {
     let name = proxy_name(&config.driver);
     let labels = json!({ "app.kubernetes.io/name": "keymesh-csi", "app.kubernetes.io/instance": name });

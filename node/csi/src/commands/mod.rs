@@ -19,7 +19,7 @@ impl Report {
         Self { lines: vec![line], has_problems: false }
     }
 
-    /// Adds the result of a check. `fine` says what is true if it has passed.
+    /// Adds the result of a check. `fine` is the text for a check that has passed.
     fn add(&mut self, fine: &str, result: crate::failure::Result<()>) {
         self.has_problems |= result.is_err();
         self.lines.push(result.map_or_else(|failure| format!("PROBLEM: {}", failure.text), |()| format!("ok: {fine}")));

@@ -46,7 +46,7 @@ const MAPPING: &str = "keymesh-csi-";
 /// Exit status of `cryptsetup close` if there is no such mapping.
 const NOT_OPEN: i32 = 4;
 
-/// What all volumes of a worker share.
+/// The state that all volumes of a worker share.
 pub struct Worker {
     pub config: Config,
     pub gateways: Gateways,
@@ -219,9 +219,9 @@ impl Volume<'_> {
             device.rescan();
             let size = device.size()?;
             if size < bytes {
-                let said = answer.err().map(|failure| format!(" ({})", failure.text)).unwrap_or_default();
+                let reason = answer.err().map(|failure| format!(" ({})", failure.text)).unwrap_or_default();
                 return Err(Failure::unavailable(format!(
-                    "its disk has {size} bytes instead of {bytes}{said}; kubelet tries again, and a restart of the pod also grows it"
+                    "its disk has {size} bytes instead of {bytes}{reason}; kubelet tries again, and a restart of the pod also grows it"
                 )));
             }
         }

@@ -1,8 +1,10 @@
 //! A job or a pod logs in at the gateway with tokens, from the trust in its issuer to the distrust.
 
+use std::sync::Arc;
+
 use keymesh_clouds::{KeyType, Signer, oidc};
 use keymesh_wire::volumes::{AUDIENCE, MOUNT};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Step, production, time};
 use crate::lives::fault::{Check, Fault};
@@ -42,7 +44,7 @@ fn log_in(life: &mut Life) -> Result<(), Fault> {
     life.must("ann", &format!("client revoke {KEYRING} {name}")).map(drop)
 }
 
-/// A namespace of Kubernetes stores a volume's key as `keymesh-csi` does, and cannot replace or delete it.
+/// A namespace of Kubernetes stores a volume's key as `keymesh-csi` does, and cannot replace or delete it. The namespace stays admitted.
 fn store_key(life: &mut Life) -> Result<(), Fault> {
     let (name, machine) = (life.dice.name("cluster"), life.running_gateway().machine.clone());
     let key = Signer::root("accounts", KeyType::P256);
@@ -51,23 +53,13 @@ fn store_key(life: &mut Life) -> Result<(), Fault> {
     life.must_agree(&format!(
         "client add pay/{name} volumes --gateway join:{machine} --issuer {name} --kubernetes-namespace shop"
     ))?;
-    let claims = oidc::claims(ISS, "system:serviceaccount:shop:web", AUDIENCE, now(life));
-    let pod = life.vault()?.with_token(&format!("pay/{name}"), &oidc::token(&key, &claims));
-    let expect = |method: &str, query: &str, key: &str, status: u16| {
-        let (path, body) = (format!("/v1/{MOUNT}/data/disks/a{query}"), json!({ "data": { "key": key } }));
-        life.soon(|| {
-            let answer = pod.send((method, &path), Some(&pod.log_in()?), (method == "POST").then_some(&body))?;
-            let text = String::from_utf8_lossy(&answer.body);
-            Check::Effect.require(
-                answer.status == status && (method != "GET" || text.contains(key)),
-                format!("{method} {path}: {text}"),
-            )
-        })
+    let expect = |method: &str, query: &str, data: Option<Value>, status: u16| {
+        life.soon(|| ask_as_pod(life, (&name, &key), (method, query), data.clone(), status))
     };
-    expect("POST", "", "first", 200)?;
-    expect("POST", "", "second", 403)?;
-    expect("DELETE", "", "", 403)?;
-    expect("GET", "?confirm=true", "first", 200)?;
+    expect("POST", "", Some(json!({ "key": name })), 200)?;
+    expect("POST", "", Some(json!({ "key": "other" })), 403)?;
+    expect("DELETE", "", None, 403)?;
+    expect("GET", "?confirm=true", None, 200)?;
     let csi = json!({ "driver": "disks", "volumeHandle": "a", "fsType": "keymesh-ext4" });
     life.write(
         "cluster.json",
@@ -77,8 +69,25 @@ fn store_key(life: &mut Life) -> Result<(), Fault> {
         let compared = life.look(&format!("key compare cluster.json --issuer {name}"))?;
         Check::Effect.require(compared.text("/keys/0/secret")? == "disks/a", "the volume's key is not shown as needed")
     })?;
-    life.must("ann", &format!("client revoke pay/{name} volumes"))?;
-    life.must(&life.founder(), &format!("issuer distrust {name}")).map(drop)
+    life.model.data.insert(name, Data::VolumeKey(Arc::new(key)));
+    Ok(())
+}
+
+/// Sends a request about the volume of a cluster, whose tokens this key signs. Returns the answer's data if it has this status.
+pub(crate) fn ask_as_pod(
+    life: &Life,
+    (cluster, key): (&str, &Signer),
+    (method, query): (&str, &str),
+    data: Option<Value>,
+    status: u16,
+) -> Result<Value, Fault> {
+    let claims = oidc::claims(ISS, "system:serviceaccount:shop:web", AUDIENCE, now(life));
+    let pod = life.vault()?.with_token(&format!("pay/{cluster}"), &oidc::token(key, &claims));
+    let (path, body) = (format!("/v1/{MOUNT}/data/disks/a{query}"), data.map(|data| json!({ "data": data })));
+    let answer = pod.send((method, &path), Some(&pod.log_in()?), body.as_ref())?;
+    let text = String::from_utf8_lossy(&answer.body);
+    Check::Effect.require(answer.status == status, format!("{method} {path}: {text}"))?;
+    Ok(serde_json::from_str::<Value>(&text).unwrap_or_default()["data"]["data"].take())
 }
 
 fn now(life: &Life) -> u64 {

@@ -18,7 +18,7 @@ pub mod disks;
 mod evidence;
 pub mod fleets;
 pub mod keys;
-mod logins;
+pub(crate) mod logins;
 mod losses;
 pub mod machines;
 pub mod nodes;

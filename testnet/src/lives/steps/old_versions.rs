@@ -84,6 +84,14 @@ fn rotate_left_out(life: &mut Life) -> Result<(), Fault> {
     for (name, _) in life.model.data.iter().filter(|(_, data)| matches!(data, Data::Secret)) {
         life.soon(|| Ok(life.vault()?.write(name, name)?))?;
     }
+    for (name, data) in &life.model.data {
+        if let Data::VolumeKey(key) = data {
+            // This is the request of `keymesh-csi move-keys`.
+            life.soon(|| {
+                super::logins::ask_as_pod(life, (name, key), ("PATCH", ""), Some(serde_json::json!({})), 200)
+            })?;
+        }
+    }
     // Tang's bindings belong to their root, so the admins give them up.
     for key in list(&listed["of_tang"]) {
         let [keyring, client, _] = CLIENTS[1];

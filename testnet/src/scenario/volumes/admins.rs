@@ -85,6 +85,9 @@ pub(super) const MISTAKES: Step<Volumes> = Step {
         let (site, pod) = (&scenario.site, scenario.pod("blog", "web"));
         let admit = "payments/volumes/blog volumes --issuer prod --kubernetes-namespace blog";
         site.admit(admit)?;
+        let early =
+            site.admin("key destroy payments/volumes/blog/.index --yes").unwrap_or_else(|error| error.to_string());
+        promised!(early.contains("client revoke"), "a client can store keys under a destroyed .index: {early}");
         let disk = scenario.worker().disk("blog", BLANK)?;
         scenario.soon("the admission", || write(&scenario.worker().publish(&disk, &pod)?))?;
         scenario.worker().release(&disk, &pod)?;

@@ -109,7 +109,7 @@ pub(super) const TIMES: Step<Volumes> = Step {
                     }
                 }
                 let [new, used] = times.map(|mut times| *times.select_nth_unstable(rounds / 2).1);
-                report.say(format!("{name}, {count} at once: {new:.0?} for new volumes, {used:.0?} for used ones"));
+                report.say(format!("{name}, {count} at once: {new:.2?} for new volumes, {used:.2?} for used ones"));
             }
         }
         Ok(())

@@ -204,7 +204,7 @@ fn write(
 }
 
 impl Written {
-    /// Says what to do with a join file.
+    /// Returns the instructions for a join file.
     fn copy(&self) -> String {
         let Self { added, file, file_name, .. } = self;
         let when = if added.effective { "Copy" } else { "Once the changes are in effect, copy" };
@@ -217,7 +217,7 @@ impl Written {
         )
     }
 
-    /// Says what to do with user data.
+    /// Returns the instructions for user data.
     fn launch(&self) -> String {
         let when = if self.added.effective { "Create" } else { "Once the changes are in effect, create" };
         let tpm = "\nThe machine needs a TPM, and refuses to join without one. If it has none, repeat this with --without-tpm.";
