@@ -253,6 +253,7 @@ const ADMIN: &[&[&str]] = &[
     &["inbox", "lift_by_name", "status"],
     &["machine"],
     &["tenant_file"],
+    &["setup"],
 ];
 
 #[test]

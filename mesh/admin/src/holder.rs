@@ -71,6 +71,11 @@ fn save(
     })
 }
 
+/// Writes the card of a key that an interrupted command has left without one.
+pub fn write_card(name: &str, path: &Path, secret: &HolderSecret) -> Result<(), AdminError> {
+    holder_exchange::write(path, &card_of(name.to_owned(), secret), false)
+}
+
 /// Returns the public half of a holder's key.
 fn card_of(name: String, secret: &HolderSecret) -> HolderCard {
     let sealing = *secret.sealing().public().as_bytes();

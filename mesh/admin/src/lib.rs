@@ -78,6 +78,8 @@ pub mod rules;
 #[doc(hidden)]
 pub mod session;
 #[doc(hidden)]
+pub mod setup;
+#[doc(hidden)]
 pub mod status;
 #[doc(hidden)]
 pub mod tenant;

@@ -22,7 +22,7 @@ use crate::session::env::{Door, Env};
 pub const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum size of an invite file. An invite takes 2 KiB, and a much longer file is something else.
-const INVITE_BYTES: usize = 256 * 1024;
+pub const INVITE_BYTES: usize = 256 * 1024;
 
 /// The format of an invite file: readable fields, and the signed envelope, which alone counts.
 #[derive(Serialize, Deserialize)]

@@ -27,6 +27,8 @@ const FIREWALL: [[&str; 4]; 9] = [
     ["out", "TCP", "443", "the buckets for backups, unless a proxy reaches them"],
 ];
 
+const RUN_BUCKETS_FIRST: &str = "First read and run the scripts for the buckets. This command then takes the steps, and says what others have to do:";
+
 /// A plan with everything that follows from it.
 #[derive(Debug, Serialize)]
 pub struct PlanReport {
@@ -43,6 +45,9 @@ pub struct PlanReport {
     pub steps: Vec<Step>,
     /// The command that starts the mesh on one machine and causes the failures.
     pub simulation: String,
+    /// The command that takes the steps, if one can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub setup: Option<String>,
     pub warnings: Vec<String>,
     /// The files that the command wrote.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -79,6 +84,7 @@ impl PlanReport {
             node_size: plan.node_size(),
             steps,
             simulation,
+            setup: None,
             warnings: accepted.chain(Admins::new(admins, Role::Admin).warning()).collect(),
             files: Vec::new(),
             plan,
@@ -89,6 +95,7 @@ impl PlanReport {
 impl Render for PlanReport {
     fn text(&self, view: &View) -> String {
         let mut parts = vec![diagram(&self.plan)];
+        let setup = self.setup.iter().map(|setup| format!("{RUN_BUCKETS_FIRST}\n  {setup}"));
         if let Some(page) = self.files.first().filter(|_| !view.is_full()) {
             parts.push(format!("What can fail:\n{}", indent(&self.failures(view))));
             parts.extend(self.warnings.iter().cloned());
@@ -96,6 +103,7 @@ impl Render for PlanReport {
                 "{page} has the machines, their ports, and the {} steps that build the mesh.",
                 self.steps.len()
             ));
+            parts.extend(setup);
             let user_data: Vec<String> = self.files.iter().filter(|file| file.ends_with(".yaml")).cloned().collect();
             parts.extend(
                 (!user_data.is_empty()).then(|| format!("User data for cloud-init: {}.", list_words(&user_data))),
@@ -118,6 +126,7 @@ impl Render for PlanReport {
         if !self.files.is_empty() {
             parts.push(format!("Written to {}.", list_words(&self.files)));
         }
+        parts.extend(setup);
         parts.join("\n\n")
     }
 }
@@ -131,6 +140,9 @@ pub fn markdown(report: &PlanReport) -> String {
         page.push_str(&format!("\n## {title}\n\n```text\n{body}\n```\n"));
     }
     page.push_str("\n## Steps\n");
+    if let Some(setup) = &report.setup {
+        page.push_str(&format!("\n{RUN_BUCKETS_FIRST} `{setup}`\n\nThese are the single commands:\n"));
+    }
     for (number, Step { place, purpose, commands, node_toml }) in (1..).zip(&report.steps) {
         page.push_str(&format!("\n### {number}. {place}\n\n{purpose}\n\n```sh\n{}\n```\n", commands.join("\n")));
         if let Some(toml) = node_toml {

@@ -231,6 +231,13 @@ impl Env {
         self.mesh_document.take();
     }
 
+    /// Forgets what the previous operation has read and sent, for a command that takes independent steps over a long time.
+    pub fn begin_operation(&mut self) {
+        self.forget_mesh_document();
+        self.begin_change();
+        self.unconfirmed.take();
+    }
+
     /// Returns the mesh's state, for names and membership, or `None` if no node returns it.
     pub fn mesh_state(&self) -> Option<&MeshState> {
         self.mesh_document().ok().map(FetchedDocument::mesh)

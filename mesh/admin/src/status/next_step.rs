@@ -1,13 +1,14 @@
 //! The step that `keymesh status` names as the next one.
 //!
 //! Outages come first, then wanted keys that are being erased, decisions that wait, other faults, and the missing parts of the set-up,
-//! in the order of `docs/guide/production.md`. Notes never become the next step, because their remedies have costs that the user has to weigh.
+//! in the order of `keymesh setup`. Notes never become the next step, because their remedies have costs that the user has to weigh.
 
 use std::path::Path;
 
 use keymesh_advisor::conditions::LOST_ROOT;
 use keymesh_advisor::conditions::Severity;
 use keymesh_advisor::conditions::list::{LOST_REDUNDANCY, NO_ROOT, UNNAMED_BACKUP};
+use keymesh_advisor::planner::Milestone;
 use keymesh_advisor::proposal::list::Proposal;
 use keymesh_mesh::state::MeshState;
 
@@ -97,41 +98,44 @@ impl TenantProgress {
     fn next_step(&self, conditions: &[ConditionReport]) -> Option<String> {
         let Self { subject, flag, .. } = self;
         let has = |code: &str| conditions.iter().any(|one| one.code == code && one.subject == *subject);
-        Some(if self.awaits_root {
-            format!("wait until all custodians have created the root: keymesh root status --wait{flag}")
-        } else if has(NO_ROOT) {
-            format!("create the root key: keymesh root create{flag}")
-        } else if has(NO_HOLDERS) {
-            format!(
+        let advice = |milestone| {
+            match milestone {
+            Milestone::Root if self.awaits_root => {
+                Some(format!("wait until all custodians have created the root: keymesh root status --wait{flag}"))
+            }
+            Milestone::Root => has(NO_ROOT).then(|| format!("create the root key: keymesh root create{flag}")),
+            Milestone::Holders => has(NO_HOLDERS).then(|| format!(
                 "name recovery holders, with their cards from `keymesh holder new`: keymesh root holders CARD... --threshold 2{flag}"
-            )
-        } else if has(UNNAMED_BACKUP) {
-            format!(
+            )),
+            Milestone::RequiredBackup => has(UNNAMED_BACKUP).then(|| format!(
                 "name the backup that new keys wait for, by a card to which the nodes write: keymesh backup require CARD{flag}"
-            )
-        } else if !self.admits_machines {
-            format!("admit a fleet or a machine: keymesh apply tenant.toml{flag}, or keymesh machine add NAME{flag}")
-        } else if has(NO_DRILL) {
-            format!(
+            )),
+            Milestone::Machines => (!self.admits_machines).then(|| {
+                format!("admit a fleet or a machine: keymesh apply tenant.toml{flag}, or keymesh machine add NAME{flag}")
+            }),
+            Milestone::Drill => has(NO_DRILL).then(|| format!(
                 "test the recovery holders: `keymesh root drill{flag}` writes a request, they answer it with `keymesh holder open`, \
                  and `keymesh root drill ANSWER...{flag}` checks their answers"
-            )
-        } else if NO_BACKUP.into_iter().any(has) {
-            format!(
+            )),
+            Milestone::Backup => NO_BACKUP.into_iter().any(has).then(|| format!(
                 "create and verify a backup: keymesh backup{flag}; to use an existing key, add --to CARD --holder KEYFILE"
-            )
-        } else {
-            let fleet = self.empty_fleet.as_ref()?;
-            // `keymesh fleet file` changes nothing in the mesh, so only its output shows that it ran.
-            if Path::new(&format!("{fleet}.user-data")).is_file() {
-                return Some(format!(
-                    "launch the first machine of fleet {fleet}, with the user data in {fleet}.user-data"
-                ));
-            }
-            format!(
+            )),
+            // `root create` says if a provider has to be accepted.
+            Milestone::Mesh | Milestone::Nodes | Milestone::Tenant | Milestone::Provider => None,
+        }
+        };
+        Milestone::OF_TENANT.into_iter().find_map(advice).or_else(|| self.first_machine())
+    }
+
+    fn first_machine(&self) -> Option<String> {
+        let (fleet, flag) = (self.empty_fleet.as_ref()?, &self.flag);
+        // `keymesh fleet file` changes nothing in the mesh, so only its output shows that it ran.
+        Some(match Path::new(&format!("{fleet}.user-data")).is_file() {
+            true => format!("launch the first machine of fleet {fleet}, with the user data in {fleet}.user-data"),
+            false => format!(
                 "launch the first machine of fleet {fleet}; for a disk that is created empty, this writes its user data: keymesh fleet \
                  file {fleet} --disk DISK --new-disk --mount DIRECTORY{flag}"
-            )
+            ),
         })
     }
 }

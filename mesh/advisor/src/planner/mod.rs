@@ -11,6 +11,7 @@ mod comparison;
 mod existing;
 mod failures;
 mod layout;
+mod progress;
 mod requirements;
 mod successors;
 #[cfg(test)]
@@ -31,6 +32,7 @@ pub use comparison::LayoutChange;
 pub use existing::committee_among;
 pub use failures::{BreakingPoint, Failure};
 use layout::{Choice, Power, Zone};
+pub use progress::{Milestone, SetUpStep, Stage};
 pub use requirements::{Distance, NodeSize, RoundTrip};
 pub use successors::Handover;
 
@@ -96,6 +98,11 @@ impl Plan {
     pub fn of(answers: &Answers) -> Result<Self, PlanError> {
         answers.check()?;
         Self::fulfil(answers).ok_or_else(|| PlanError::impossible(answers))
+    }
+
+    /// Returns the name of a node's machine in the DNS.
+    pub fn host(&self, node: &PlannedNode) -> String {
+        format!("{}.{}", node.name, self.answers.domain)
     }
 
     /// Returns the plan for valid answers, or `None` if their wishes are impossible.

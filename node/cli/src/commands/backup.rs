@@ -8,7 +8,7 @@ mod prune;
 mod require;
 mod restore;
 mod resubmit;
-mod routine;
+pub(crate) mod routine;
 pub(super) mod sources;
 mod test;
 mod verify;

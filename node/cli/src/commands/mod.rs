@@ -33,6 +33,7 @@ pub mod revocation;
 pub mod role;
 pub mod root;
 pub mod run;
+mod setup;
 pub mod status;
 pub mod tenant;
 pub(crate) mod tenant_file;
@@ -84,6 +85,8 @@ It shows the proposals of the mesh and of all your tenants, and the machines of 
     Join(everyday::invite::Join),
     /// Plan nodes and custodians, and see which failures they survive
     Plan(plan::Wanted),
+    /// Build a planned mesh, and wait for colleagues in between
+    Setup(setup::Setup),
     /// Create key files, and show the rights and history of a person
     #[command(subcommand)]
     Person(person::Command),
@@ -289,6 +292,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         | Command::Man { .. }
         | Command::Person(_) => unreachable!("these need no context"),
         Command::Init(init) => everyday::init::run(env, &init),
+        Command::Setup(setup) => setup::run(env, &setup),
         Command::Inbox => Ok(Output::summary(&Inbox::list(env)?)),
         Command::Approve(approve) => everyday::approve::run(env, &approve),
         Command::Why(why) => everyday::why::run(env, why),
@@ -348,7 +352,7 @@ mod tests {
         let nouns: Vec<&str> = command.get_subcommands().map(clap::Command::get_name).collect();
         assert_eq!(
             nouns.join(" "),
-            "init inbox approve why who revoke lift restore invite join plan person mesh node pending endorse admin tenant apply export root namespace \
+            "init inbox approve why who revoke lift restore invite join plan setup person mesh node pending endorse admin tenant apply export root namespace \
              keyring key rename policy launcher role ticket evidence issuer machine fleet agent client approval revocation halt status digest \
              audit report backup holder console context run version completions complete man"
         );

@@ -1,10 +1,12 @@
 //! `keymesh plan`: plans a mesh from a few answers. It needs no node and changes none.
 
+mod ansible;
 mod answers_file;
 mod continuous_backups;
 mod node_step;
 mod persons;
 mod questions;
+mod saved;
 mod steps;
 mod tenant_file;
 pub(super) mod user_data;
@@ -23,13 +25,18 @@ use keymesh_wire::printable::shell_word;
 use serde_json::json;
 
 use self::continuous_backups::Buckets;
+pub(crate) use self::continuous_backups::{SAFE, SPARE};
+pub(crate) use self::persons::HOLDERS_NEEDED;
 use self::persons::Persons;
+pub(crate) use self::saved::SavedPlan;
 use self::tenant_file::Cloud;
 use self::user_data::UserData;
 use crate::output::Output;
 
 /// The directory for plans that were made in a dialog.
 const DIR: &str = "keymesh-plan";
+/// The file from which `keymesh setup` plans the mesh again.
+const ANSWERS: &str = "answers.toml";
 
 /// A mesh to plan.
 #[derive(Debug, Args)]
@@ -47,7 +54,7 @@ pub(crate) struct Wanted {
     /// Read the answers from this file instead of asking
     #[arg(long, value_name = "FILE")]
     answers: Option<PathBuf>,
-    /// Write plan.md, plan.json, answers.toml, tenant.toml and scripts for the buckets to this directory [default: none, or keymesh-plan after questions]
+    /// Write plan.md, plan.json, answers.toml, tenant.toml, an Ansible playbook and scripts for the buckets to this directory [default: none, or keymesh-plan after questions]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Print a file of answers with explanations
@@ -82,9 +89,12 @@ pub fn run(wanted: &Wanted) -> Result<Output, AdminError> {
     let simulation = format!("keymesh-testnet up --plan {} --test-failures", shell_word(&path_text(&saved)));
     let steps = steps::steps(&plan, &persons, out.as_deref(), wanted.user_data.is_wanted());
     let mut scripts = wanted.user_data.files(&plan)?;
-    scripts.extend(Buckets::of(&plan, &persons).scripts());
+    let buckets = Buckets::of(&plan);
+    scripts.extend(buckets.scripts().into_iter().chain(ansible::files(&plan, &buckets)));
     let mut report = PlanReport::of(plan, steps, simulation);
     if let Some(out) = &out {
+        let is_hosted = !report.plan.answers.service_provider.is_empty();
+        report.setup = (!is_hosted).then(|| format!("keymesh setup {} --passphrase", shell_word(&path_text(out))));
         report.files = write(&report, &persons, &scripts, out)?;
         write_tenant_file(&mut report, out)?;
     }
@@ -107,7 +117,7 @@ fn write(
     let pages = [
         ("plan.md", markdown(report)),
         ("plan.json", format!("{:#}\n", to_json(report))),
-        ("answers.toml", answers_file::render(&report.plan.answers, persons)),
+        (ANSWERS, answers_file::render(&report.plan.answers, persons)),
     ];
     for (name, text) in pages.into_iter().chain(scripts.iter().map(|(name, text)| (name.as_str(), text.clone()))) {
         let path = out.join(name);
@@ -175,7 +185,7 @@ mod tests {
         // The saved answers give the same plan.
         let again = run(&wanted(out.join("answers.toml"))).expect("a plan");
         assert_eq!((&again.json["nodes"], &*read("tenant.toml")), (&output.json["nodes"], "edited"));
-        assert_eq!(again.json["files"].as_array().map(Vec::len), Some(5), "equal files are not kept twice");
+        assert_eq!(again.json["files"].as_array().map(Vec::len), Some(7), "equal files are not kept twice");
         assert!(read("plan.md").contains("--admin ida --admin jo --admin kim"));
         let is_noted = [output, again].map(|output| output.text.contains("tenant.toml was kept"));
         assert_eq!(is_noted, [false, true]);

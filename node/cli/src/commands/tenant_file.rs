@@ -25,18 +25,18 @@ It never destroys a key, undoes a revocation, or changes admins or roots. The ex
 something waits or --check finds a difference, and 1 if a step failed or needs another command.")]
 pub(crate) struct Apply {
     /// The tenant's file; `keymesh export` writes a first one
-    file: PathBuf,
+    pub file: PathBuf,
     /// Show the differences and their effects, and change nothing
     #[arg(long)]
-    check: bool,
+    pub check: bool,
     /// Print them as Markdown, for a comment on a pull request
     #[arg(long, requires = "check")]
-    markdown: bool,
+    pub markdown: bool,
     /// Also remove the roles, permits, evidence, issuers, fleets and clients that the file lacks
     #[arg(long)]
-    prune: bool,
+    pub prune: bool,
     #[command(flatten)]
-    consent: Consent,
+    pub consent: Consent,
 }
 
 pub(crate) fn apply(env: &Env, Apply { file, check, markdown, prune, consent }: &Apply) -> Result<Output, AdminError> {

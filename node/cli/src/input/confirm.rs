@@ -35,10 +35,22 @@ pub fn ask(env: &Env, question: &str) -> Result<(), AdminError> {
 /// # Errors
 /// `ErrorKind::Declined` for an empty one.
 pub fn answer(question: &str) -> Result<String, AdminError> {
+    read_line(question).filter(|line| !line.is_empty()).ok_or_else(AdminError::declined)
+}
+
+/// Waits until a user, who has to be at the terminal, presses Enter.
+///
+/// # Errors
+/// `ErrorKind::Declined` at the end of the input.
+pub(crate) fn pause(request: &str) -> Result<(), AdminError> {
+    read_line(request).map(drop).ok_or_else(AdminError::declined)
+}
+
+fn read_line(prompt: &str) -> Option<String> {
     let mut line = String::new();
-    let asked =
-        write!(io::stderr(), "{question} ").and_then(|()| io::stdin().lock().take(MAX_ANSWER).read_line(&mut line));
-    asked.ok().map(|_| line.trim().to_owned()).filter(|line| !line.is_empty()).ok_or_else(AdminError::declined)
+    let read =
+        write!(io::stderr(), "{prompt} ").and_then(|()| io::stdin().lock().take(MAX_ANSWER).read_line(&mut line));
+    (read.ok()? > 0).then(|| line.trim().to_owned())
 }
 
 /// Returns true if a user typed the command and can answer.

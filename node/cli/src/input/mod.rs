@@ -9,3 +9,4 @@ pub(crate) mod key_material;
 pub(crate) mod new_passphrase;
 pub(crate) mod paging;
 pub(crate) mod period;
+pub(crate) mod waiting;

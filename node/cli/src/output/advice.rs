@@ -56,6 +56,7 @@ const WITHOUT_TENANT: &[&str] = &[
     "node",
     "person show",
     "restore",
+    "setup",
     "tenant create",
     "tenant list",
 ];

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::{Step, disaster, fleets, keys, machines, roots, time};
 use crate::clock;
 use crate::error::TestnetError;
+use crate::lives::commands::output;
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::Life;
 use crate::lives::model::{FIRST_MACHINE, Model};
@@ -17,6 +18,7 @@ pub(crate) const DESTINATIONS: [&str; 2] = ["east", "west"];
 
 pub const STEPS: &[Step] = &[
     Step { name: SET_UP, weight: |model| model.weight(!model.is_production && !model.has_clients, 1), run: set_up },
+    Step { name: "repeat-setup", weight: |model| model.weight(true, 1), run: repeat_setup },
     Step {
         name: "prune-backups",
         weight: |model| model.weight(model.is_production, 5 + model.unfinished()),
@@ -81,6 +83,25 @@ pub(crate) fn start_backups(life: &mut Life) -> Result<(), Fault> {
         fs::create_dir(&path).map_err(TestnetError::io("make", &path))?;
     }
     back_up_to(life, &["safe"])
+}
+
+/// Ann repeats `keymesh setup` long after the founding, with a plan whose nodes the mesh does not have. It must propose nothing.
+fn repeat_setup(life: &mut Life) -> Result<(), Fault> {
+    let name = life.dice.name("setup");
+    let (folder, genesis) = (life.net.dir.join(&name), life.net.dir.join("mesh.genesis"));
+    fs::create_dir(&folder)
+        .and_then(|()| fs::copy(&genesis, folder.join("mesh.genesis")))
+        .map_err(TestnetError::io("copy", &genesis))?;
+    life.write(&format!("{name}/answers.toml"), r#"own = ["bank/hall-1", "bank/hall-2", "bank/hall-3"]"#)?;
+    let proposals = |life: &Life| -> Result<BTreeSet<String>, Fault> {
+        let pending = life.look("pending")?.value.to_string();
+        Ok(pending.split('"').filter(|word| word.starts_with("stm_")).map(str::to_owned).collect())
+    };
+    let (before, context) = (proposals(life)?, life.net.dir.join("people/ann.toml").display().to_string());
+    life.say("ann: keymesh setup .");
+    let answer = life.plain_keymesh().working_in(&folder).run(["--context", &context, "--json", "setup", "."])?;
+    Check::Effect.require(matches!(answer.status, Some(0 | 7)), format!("`setup` says: {}", output(&answer)))?;
+    Check::Effect.require(proposals(life)?.is_subset(&before), format!("`setup` has proposed: {}", output(&answer)))
 }
 
 /// Adds a leased key, a fleet with the rule, a CI with a file, and a gateway. A disposable tenant first gets its backups.

@@ -25,13 +25,13 @@ use crate::output::Output;
 pub(crate) struct Routine {
     /// Write the backup to this new file, or to a file in this directory whose name contains the time [default: .]
     #[arg(long, value_name = "FILE|DIR")]
-    out: Option<PathBuf>,
+    pub out: Option<PathBuf>,
     /// Encrypt it to the recovery holder with this card instead of the usual ones; repeatable
     #[arg(long, value_name = "HOLDER")]
-    to: Vec<PathBuf>,
+    pub to: Vec<PathBuf>,
     /// Check it with the holder's key in this file, or - for standard input
     #[arg(long, value_name = "FILE")]
-    holder: Option<PathBuf>,
+    pub holder: Option<PathBuf>,
 }
 
 impl Routine {

@@ -24,6 +24,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::output::Output;
 
+/// The file that tells new nodes and founders where the mesh is.
+pub(crate) const INVITATION: &str = "mesh.invitation";
 /// The version of the file format.
 const VERSION: u32 = 1;
 /// Maximum size of the file, enough for the nodes of the largest mesh.
@@ -42,6 +44,9 @@ struct File {
     nodes: Vec<ContextNode>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     invitee: Option<Invitee>,
+    /// The name of the tenant that `keymesh setup` builds, so that `keymesh join` waits for its proposals.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    setup: Option<String>,
 }
 
 /// The colleague whom `keymesh invite` names. This only saves typing, and grants nothing.
@@ -63,6 +68,8 @@ pub(crate) struct Invitation {
     /// The genesis as it was signed.
     pub statement: CheckedStatement,
     pub invitee: Option<Invitee>,
+    /// The name of the tenant that `keymesh setup` builds.
+    pub setup: Option<String>,
 }
 
 /// The result of `keymesh context invite`.
@@ -96,6 +103,15 @@ impl Render for WrittenInvitation {
 
 /// Writes an invitation to the mesh in the context.
 pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, AdminError> {
+    write_file(env, out, invitee, None)
+}
+
+/// Writes the invitation with which the other founders approve the set-up of this tenant.
+pub(crate) fn write_for_setup(env: &Env, tenant: &str) -> Result<(), AdminError> {
+    write_file(env, Path::new(INVITATION), None, Some(tenant.to_owned())).map(drop)
+}
+
+fn write_file(env: &Env, out: &Path, invitee: Option<Invitee>, setup: Option<String>) -> Result<Output, AdminError> {
     let held = env.mesh_document()?;
     let mut nodes = env.context.nodes.clone();
     let expected = connect::expected_nodes(&held.document);
@@ -109,7 +125,8 @@ pub fn write(env: &Env, out: &Path, invitee: Option<Invitee>) -> Result<Output, 
     }
     let genesis = held.document.graph().entries().first().map(|entry| entry.statement.bytes()).unwrap_or_default();
     let mesh = env.mesh()?;
-    let file = File { keymesh_invitation: VERSION, mesh, genesis: BASE64URL_NOPAD.encode(genesis), nodes, invitee };
+    let file =
+        File { keymesh_invitation: VERSION, mesh, genesis: BASE64URL_NOPAD.encode(genesis), nodes, invitee, setup };
     let json = format!("{}\n", serde_json::to_string_pretty(&file).unwrap_or_default());
     let kept = generated::write(out, &json).map_err(|source| AdminError::file(out, "write", source))?;
     let report = WrittenInvitation {
@@ -150,8 +167,8 @@ fn parse(path: &Path, text: &CarriedText) -> Result<Invitation, AdminError> {
     }
     match genesis.body() {
         Some(Body::MeshGenesis(body)) => {
-            let File { mesh, nodes, invitee, .. } = file;
-            Ok(Invitation { mesh, genesis: body.clone(), nodes, statement: genesis.clone(), invitee })
+            let File { mesh, nodes, invitee, setup, .. } = file;
+            Ok(Invitation { mesh, genesis: body.clone(), nodes, statement: genesis.clone(), invitee, setup })
         }
         Some(_) | None => Err(wrong("its genesis is not that of a mesh".into())),
     }
@@ -202,7 +219,10 @@ mod tests {
             CheckedStatement::sign(&Body::MeshGenesis(genesis), None, vec![], WallTime(0), &ann).expect("valid");
         let mesh = MeshId::from(genesis.id());
         let genesis = BASE64URL_NOPAD.encode(genesis.bytes());
-        (File { keymesh_invitation: VERSION, mesh, genesis, nodes: Vec::new(), invitee: None }, ann.principal())
+        (
+            File { keymesh_invitation: VERSION, mesh, genesis, nodes: Vec::new(), invitee: None, setup: None },
+            ann.principal(),
+        )
     }
 
     fn read(file: &File) -> Result<Invitation, AdminError> {

@@ -12,10 +12,12 @@ use keymesh_admin::text::Render as _;
 use keymesh_admin::text::format::{harmless, printable};
 use keymesh_admin::text::ids::short;
 use keymesh_admin::text::view::Detail;
-use keymesh_admin::{approval, disk, proposal};
+use keymesh_admin::{approval, disk, proposal, setup};
 use keymesh_wire::ids::StatementId;
+use serde_json::Value;
 
 use crate::input::confirm::{self, Consent, is_asked, spelling};
+use crate::input::waiting::Waiting;
 use crate::output::Output;
 
 /// Arguments of `keymesh approve`.
@@ -73,6 +75,31 @@ pub fn run(env: &mut Env, approve: &Approve) -> Result<Output, AdminError> {
         env.progress("");
         let Ok(next) = choose(env, &inbox) else { return Ok(Output::printed()) };
         answer = next;
+    }
+}
+
+/// Asks about each proposal as it arrives, until the set-up of this tenant makes no further ones.
+pub(crate) fn during_setup(env: &mut Env, tenant: &str) -> Result<Output, AdminError> {
+    // A wrong passphrase would not end by waiting.
+    env.signer()?;
+    let (mut waiting, end) = (Waiting::new(env, None), |text| Ok(Output::new(text, Value::Null)));
+    loop {
+        env.begin_operation();
+        // In this order, the inbox has the last proposal.
+        let is_over = setup::is_past_proposals(env, tenant);
+        match Inbox::outline(env) {
+            Ok(inbox) if !inbox.is_done() => {
+                env.progress("");
+                let Ok(answer) = choose(env, &inbox) else { return end("To continue, repeat this command.") };
+                let agreed =
+                    numbered(&inbox, &answer, spelling(env)).and_then(|choice| agree(env, &inbox, choice, None));
+                env.progress(harmless(&agreed.map_or_else(|error| error.to_string(), |output| output.text)));
+                waiting.forget_reason();
+            }
+            Ok(_) if is_over => return end("The set-up needs no further approval."),
+            Ok(_) => _ = waiting.pause(env, "the next proposal of the set-up; ctrl-c ends"),
+            Err(error) => _ = waiting.pause(env, &error.to_string()),
+        }
     }
 }
 

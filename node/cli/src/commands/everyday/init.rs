@@ -21,7 +21,7 @@ use crate::input::new_passphrase;
 use crate::output::Output;
 
 /// The file that new nodes need.
-const GENESIS: &str = "mesh.genesis";
+pub(crate) const GENESIS: &str = "mesh.genesis";
 
 /// Arguments of `keymesh init`.
 #[derive(Debug, Args)]
@@ -35,22 +35,22 @@ new`. Then one lost key does not end all changes, and one stolen key can admit n
 pub(crate) struct Init {
     /// Your name
     #[arg(value_parser = new_name)]
-    name: String,
+    pub name: String,
     /// Name the mesh
     #[arg(long, value_name = "NAME", default_value = "keymesh", value_parser = new_name)]
-    mesh: String,
+    pub mesh: String,
     /// Add another operator, as NAME=ID or NAME=KEYFILE; repeatable
     #[arg(long = "founder", value_name = "NAME=ID")]
-    founders: Vec<String>,
+    pub founders: Vec<String>,
     /// Require this many operators to admit a node, which cannot be changed later [default: 2, or 1 if you are alone]
     #[arg(long, value_name = "M", requires = "founders")]
-    endorsements: Option<u8>,
+    pub endorsements: Option<u8>,
     #[command(flatten)]
-    key: OwnKey,
+    pub key: OwnKey,
 }
 
 /// The key of a new user.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Copy, Args)]
 pub(crate) struct OwnKey {
     /// Protect your key with a passphrase, if it is new; to use an existing key instead, pass --as
     #[arg(long, conflicts_with = "sign-as")]
@@ -61,7 +61,7 @@ impl OwnKey {
     /// Returns the key file in `--as`, the one that the context has for this `mesh`, or else the file next to the context that
     /// has the user's name. Creates that one if it is missing, and offers a passphrase to a user who joins an existing mesh.
     pub(crate) fn find_or_create(
-        &self,
+        self,
         env: &Env,
         mesh: Option<MeshId>,
         name: &str,
@@ -69,7 +69,7 @@ impl OwnKey {
     ) -> Result<PathBuf, AdminError> {
         // The context of another mesh is kept in a copy, with its key.
         let saved = env.context.key.as_ref().filter(|_| env.context.mesh.is_none() || env.context.mesh == mesh);
-        let named = env.context_path()?.with_file_name(format!("{name}.key"));
+        let named = usual_key(env, name)?;
         let path = env.key_flag().or(saved.filter(|key| key.exists())).cloned().unwrap_or(named);
         if env.key_flag().is_none() && path.exists() {
             steps.say(format!(
@@ -108,8 +108,24 @@ impl OwnKey {
     }
 }
 
+/// Returns the file of a user's key, unless the user chooses another one.
+pub(crate) fn usual_key(env: &Env, name: &str) -> Result<PathBuf, AdminError> {
+    Ok(env.context_path()?.with_file_name(format!("{name}.key")))
+}
+
 /// Runs the command.
 pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
+    let mut steps = Steps::default();
+    found(env, init, &mut steps)?;
+    steps.say(format!(
+        "Next, copy {GENESIS} to the machines of at least three nodes, and run on each:\n  \
+         keymesh node join {GENESIS} --name NAME --zone PROVIDER/ZONE --listen IP"
+    ));
+    Ok(steps.output())
+}
+
+/// Creates the key and the mesh.
+pub(crate) fn found(env: &mut Env, init: &Init, steps: &mut Steps) -> Result<(), AdminError> {
     if let Some(mesh) = env.context.mesh {
         return Err(AdminError::usage(format!("{} is for {mesh} already", env.context_path()?.display()))
             .hint("for another mesh, name a new context with --context FILE"));
@@ -119,8 +135,7 @@ pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
     // A mistake in these options should not leave a new key behind.
     let people = names::people(&init.founders)?.len() + 1;
     names::ensure_endorsements(endorsements, people)?;
-    let mut steps = Steps::default();
-    let key = init.key.find_or_create(env, None, &init.name, &mut steps)?;
+    let key = init.key.find_or_create(env, None, &init.name, steps)?;
     let founder = format!("{}={}", init.name, signer::whose(&key)?.1);
     env.context.key = Some(key);
     let new = NewMesh {
@@ -144,12 +159,8 @@ pub fn run(env: &mut Env, init: &Init) -> Result<Output, AdminError> {
             steps.note(warning);
         }
     }
-    steps.say(format!(
-        "Next, copy {GENESIS} to the machines of at least three nodes, and run on each:\n  \
-         keymesh node join {GENESIS} --name NAME --zone PROVIDER/ZONE --listen IP"
-    ));
     steps.record("mesh", founded.json);
-    Ok(steps.output())
+    Ok(())
 }
 
 #[cfg(test)]

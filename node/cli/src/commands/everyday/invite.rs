@@ -61,6 +61,8 @@ Examples:
   keymesh join carol.invitation
   keymesh join mesh.invitation --as bob.key    # a founder; at a terminal, continues like `keymesh approve`
 
+An invitation from `keymesh setup` keeps the command open for all approvals of the set-up.
+
 If you have a key for this mesh, you keep it. Otherwise, one is created on this computer and never leaves it. At a terminal, you
 can give it a passphrase. For a machine, see `keymesh-agent join`; for a node, `keymesh node join`.")]
 pub(crate) struct Join {
@@ -134,7 +136,7 @@ pub fn join(env: &mut Env, join: &Join) -> Result<Output, AdminError> {
     let file = &join.invitation;
     let invitation = invitation::read(file)?;
     let Some(Invitee { name, tenant, roles }) = invitation.invitee else {
-        return join_as_operator(env, file, invitation.mesh);
+        return join_as_operator(env, file, invitation.mesh, invitation.setup.as_deref());
     };
     // The name becomes part of a path, and the inviter runs a command with all of these words.
     if new_name(&name).as_ref() != Ok(&name)
@@ -156,7 +158,8 @@ pub fn join(env: &mut Env, join: &Join) -> Result<Output, AdminError> {
 }
 
 /// Accepts an invitation that names no person, as the founders get it from `keymesh node add`, and shows what waits.
-fn join_as_operator(env: &mut Env, file: &Path, mesh: MeshId) -> Result<Output, AdminError> {
+/// `setup` is the tenant that `keymesh setup` builds.
+fn join_as_operator(env: &mut Env, file: &Path, mesh: MeshId, setup: Option<&str>) -> Result<Output, AdminError> {
     let Some(key) = env.key_flag().cloned() else {
         return Err(AdminError::usage(format!("{} invites no one by name", file.display())).hint(
             "if you have a key already, pass it with --as KEYFILE; otherwise, ask for one from `keymesh invite NAME`",
@@ -174,8 +177,11 @@ fn join_as_operator(env: &mut Env, file: &Path, mesh: MeshId) -> Result<Output, 
         return Ok(steps.output());
     }
     env.progress(harmless(&format!("{}\n", steps.output().text)));
-    approve::run(env, &Approve::default())
-        .map_err(|error| error.hint("you have joined; continue with `keymesh approve`"))
+    let approved = match setup {
+        Some(tenant) => approve::during_setup(env, tenant),
+        None => approve::run(env, &Approve::default()),
+    };
+    approved.map_err(|error| error.hint("you have joined; continue with `keymesh approve`"))
 }
 
 fn save_context(

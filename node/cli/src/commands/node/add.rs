@@ -26,7 +26,7 @@ use keymesh_wire::printable::shell_word;
 use super::backups::BackupArgs;
 use super::protect::{Method, SecretArgs};
 use super::{InitArgs, directory};
-use crate::commands::context::invitation;
+use crate::commands::context::invitation::{self, INVITATION};
 use crate::commands::everyday::Steps;
 use crate::input::confirm::{Consent, planned_output};
 use crate::node_error::failed;
@@ -34,9 +34,6 @@ use crate::output::Output;
 
 /// The port for other nodes, unless the user names one.
 const PORT: u16 = 7400;
-
-/// The file that tells new nodes and founders where the mesh is.
-const INVITATION: &str = "mesh.invitation";
 
 /// The heading of the options that most nodes do not need.
 const PROTECTION: &str = "Protection of the node's key";

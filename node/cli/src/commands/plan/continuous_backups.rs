@@ -7,9 +7,12 @@ use keymesh_admin::text::format::path_text;
 use keymesh_advisor::planner::Plan;
 
 use super::node_step::DIR;
-use super::persons::Persons;
 use super::steps::step;
 
+/// The recipient of backups whose key verifies and prunes them.
+pub(crate) const SAFE: &str = "safe";
+/// The recipient whose key stays offline. It is no recovery holder's, because a restore takes it to the new nodes.
+pub(crate) const SPARE: &str = "spare";
 /// The part of a mesh's name that fits into that of a bucket and its users.
 const NAME_BYTES: usize = 39;
 /// The part that fits into the name of a storage account.
@@ -26,17 +29,34 @@ struct Bucket {
     script: String,
 }
 
-/// The two buckets of a plan, and the second recipient of its backups.
+/// The two buckets of a plan.
 pub(crate) struct Buckets {
     both: [Bucket; 2],
-    /// The card of the last recovery holder.
-    pub spare: String,
 }
 
 impl Buckets {
-    pub fn of(plan: &Plan, persons: &Persons) -> Self {
-        let [.., last] = persons.holders();
-        Self { both: buckets(plan), spare: format!("{last}.holder") }
+    pub fn of(plan: &Plan) -> Self {
+        Self { both: buckets(plan) }
+    }
+
+    /// Returns the cards of the recipients.
+    pub(crate) fn cards() -> [String; 2] {
+        [SAFE, SPARE].map(|name| format!("{name}.holder"))
+    }
+
+    pub(crate) fn destinations(&self) -> [&str; 2] {
+        self.both.each_ref().map(|bucket| bucket.destination.as_str())
+    }
+
+    /// Returns the files with the nodes' credentials.
+    pub(crate) fn credentials(&self) -> Vec<&'static str> {
+        self.both.iter().filter_map(|bucket| bucket.credentials).collect()
+    }
+
+    /// Returns the files with credentials for nodes, restores and pruning.
+    pub(crate) fn all_credentials(&self) -> Vec<String> {
+        let for_each_use = |file: &str| ["backups", "restore", "prune"].map(|user| file.replace("backups", user));
+        self.credentials().into_iter().flat_map(for_each_use).collect()
     }
 
     /// Returns the names and contents of the scripts that create them.
@@ -49,38 +69,32 @@ impl Buckets {
         let [one, other] = self.scripts().map(|(name, _)| path_text(&out.unwrap_or(Path::new("")).join(name)));
         let source = if out.is_some() { "" } else { " `keymesh plan` writes both with --out DIR." };
         let purpose = format!(
-            "Creates the key that opens backups; keep it away from the nodes. In case it is lost, the key of {} opens \
-             them, too. Then read {one} and {other}, and run them with sh. Each creates a bucket, and identities for the \
-             nodes, for restoring and for pruning.{source}",
-            self.spare
+            "Creates the two keys that open backups. Keep both away from the nodes, and move {SPARE}.holder-key to an offline \
+             medium. Then read {one} and {other}, and run them with sh. Each creates a bucket, and identities for the \
+             nodes, for restoring and for pruning.{source}"
         );
-        step(person, purpose, vec!["keymesh holder new safe --out safe.holder-key".to_owned()])
+        step(
+            person,
+            purpose,
+            [SAFE, SPARE].map(|name| format!("keymesh holder new {name} --out {name}.holder-key")).into(),
+        )
     }
 
     /// Returns the files that each node needs.
-    pub(crate) fn files(&self) -> Vec<&str> {
-        ["safe.holder", &self.spare]
-            .into_iter()
-            .chain(self.both.iter().filter_map(|bucket| bucket.credentials))
-            .collect()
+    pub(crate) fn files(&self) -> Vec<String> {
+        Self::cards().into_iter().chain(self.credentials().into_iter().map(str::to_owned)).collect()
     }
 
     /// Returns the options of `keymesh node join`.
     pub(crate) fn options(&self) -> String {
-        let [one, other] = &self.both;
-        format!(
-            " --backup '{}' --backup '{}' --backup-to safe.holder --backup-to {}",
-            one.destination, other.destination, self.spare
-        )
+        let ([one, other], [safe, spare]) = (self.destinations(), Self::cards());
+        format!(" --backup '{one}' --backup '{other}' --backup-to {safe} --backup-to {spare}")
     }
 
     /// Returns their section in `node.toml`.
     pub(crate) fn section(&self) -> String {
-        let [one, other] = &self.both;
-        format!(
-            "\n[backup]\nto = [\"safe.holder\", \"{}\"]\ndestinations = [\"{}\", \"{}\"]\n",
-            self.spare, one.destination, other.destination
-        )
+        let ([one, other], [safe, spare]) = (self.destinations(), Self::cards());
+        format!("\n[backup]\nto = [\"{safe}\", \"{spare}\"]\ndestinations = [\"{one}\", \"{other}\"]\n")
     }
 
     /// Returns the step that adds them to nodes that run already.

@@ -9,7 +9,7 @@ use super::continuous_backups::Buckets;
 /// Returns the commands for a node's machine. They leave out the `backups` for user data, which must not contain credentials.
 pub fn start(plan: &Plan, node: &PlannedNode, backups: Option<&Buckets>) -> Step {
     let PlannedNode { name, zone, .. } = node;
-    let host = format!("{name}.{}", plan.answers.domain);
+    let host = plan.host(node);
     let join = format!("keymesh node join mesh.genesis --name {name} --zone {zone} --advertise {host} --service");
     let (protection, hint) = match plan.answers.hardware {
         Hardware::None => (" --plain-key".to_owned(), String::new()),

@@ -4,9 +4,13 @@ use keymesh_advisor::planner::{AnswerError, Answers};
 use keymesh_wire::name;
 use serde::{Deserialize, Serialize};
 
+use super::continuous_backups::{SAFE, SPARE};
+
 /// The names in `docs/guide/production.md`.
 const ADMINS: [&str; 3] = ["ann", "bob", "cleo"];
 const HOLDERS: [&str; 3] = ["dan", "eve", "fay"];
+/// The number of holders who can recover the root together.
+pub(crate) const HOLDERS_NEEDED: u8 = 2;
 /// The operators of a service provider.
 pub(crate) const OPERATORS: [&str; 3] = ["operator-1", "operator-2", "operator-3"];
 
@@ -34,7 +38,7 @@ impl Persons {
     pub(crate) fn check(&self, answers: &Answers) -> Result<(), AnswerError> {
         for (field, names, number, taken) in [
             ("admin_names", &self.admin_names, answers.admins as usize, &OPERATORS[..]),
-            ("holder_names", &self.holder_names, HOLDERS.len(), &["safe"][..]),
+            ("holder_names", &self.holder_names, HOLDERS.len(), &[SAFE, SPARE][..]),
         ] {
             let wrong = |problem| Err(AnswerError { field, problem });
             if !names.is_empty() && names.len() != number {

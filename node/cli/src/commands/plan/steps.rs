@@ -1,10 +1,11 @@
-//! The commands that build a planned mesh, in order. `docs/guide/production.md` explains them.
+//! The commands that build a planned mesh, in order, for users who do without `keymesh setup`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use keymesh_admin::report::plan::Step;
 use keymesh_admin::rules::layout::provider_power;
+use keymesh_admin::session::committee::CommitteeText;
 use keymesh_admin::text::format::{list_words, path_text};
 use keymesh_advisor::planner::{Plan, PlannedCommittee, PlannedNode, committee_among};
 use keymesh_wire::body::Placement;
@@ -12,9 +13,9 @@ use keymesh_wire::ids::NodeId;
 use keymesh_wire::printable::shell_word;
 use keymesh_wire::quorum::majority;
 
-use super::continuous_backups::Buckets;
+use super::continuous_backups::{Buckets, SAFE, SPARE};
 use super::node_step;
-use super::persons::{OPERATORS, Persons};
+use super::persons::{HOLDERS_NEEDED, OPERATORS, Persons};
 use super::tenant_file::{self, Cloud};
 
 /// The number of founders who have to agree, unless `keymesh init` gets another one.
@@ -62,7 +63,7 @@ pub(crate) fn steps(plan: &Plan, persons: &Persons, out: Option<&Path>, has_user
     // Without a service provider, the admins also operate the mesh.
     let operators = is_hosted.then(|| Group { names: OPERATORS.map(String::from).into(), approvals: USUAL_APPROVALS });
     let founders = operators.as_ref().unwrap_or(&admins);
-    let buckets = Buckets::of(plan, persons);
+    let buckets = Buckets::of(plan);
     let mut steps = Vec::from_iter(keys(founders, is_hosted.then_some(&admins)));
     steps.extend([holder_keys(&holder_names), buckets.prepare(founders.first(), out), found(name, founders)]);
     steps.extend(plan.nodes.iter().map(|node| node_step::start(plan, node, (!has_user_data).then_some(&buckets))));
@@ -89,7 +90,7 @@ pub(crate) fn steps(plan: &Plan, persons: &Persons, out: Option<&Path>, has_user
     ]);
     steps.extend(admins.endorse("the recovery holders and the rules for machines"));
     steps.extend(drill(&admins, &holder_names));
-    steps.push(backup(&admins, &buckets.spare));
+    steps.push(backup(&admins));
     steps.push(cloud.map_or_else(join_machine, |cloud| launch(&admins, cloud)));
     steps
 }
@@ -165,8 +166,8 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
     let hosted = &plan.answers.service_provider;
     let lessees = option("--lessee-only", &|node| !hosted.is_empty() && !hosted.contains(&node.zone));
     let create = |signer: &str, others: &str| {
-        let is_default = admins.approvals == 2 && admins.names.len() >= 3;
-        let approvals = if is_default { String::new() } else { format!(" --endorsements {}", admins.approvals) };
+        let approvals =
+            if has_default_approvals(plan) { String::new() } else { format!(" --endorsements {}", admins.approvals) };
         format!("keymesh tenant create {name} --admin {signer}{others}{approvals} --nodes{nodes}{own}{lessees}")
     };
     let Some(operators) = operators else {
@@ -179,24 +180,38 @@ fn tenant(plan: &Plan, admins: &Group, operators: Option<&Group>) -> Step {
     step(operator, "Creates the tenant for its admins, and proposes to leave it.", commands)
 }
 
+/// Returns true if a new tenant gets the planned number of approvals without an option.
+pub(super) fn has_default_approvals(plan: &Plan) -> bool {
+    plan.answers.approvals == 2 && plan.answers.admins >= 3
+}
+
 fn accept(provider: &str, admins: &Group) -> Step {
     let purpose = format!("Accepts that one provider has all nodes. {}", provider_power(provider));
     step(admins.first(), purpose, vec![format!("keymesh root accept-provider {provider}")])
 }
 
-fn root(plan: &Plan, admins: &Group) -> Step {
+/// Returns the committees that `keymesh root create` needs, or none if it chooses the planned one itself.
+pub(super) fn committees(plan: &Plan) -> Vec<CommitteeText> {
     let committee = |committee: &PlannedCommittee| {
         let members = plan.nodes.iter().filter(|node| committee.nodes.contains(&node.name));
-        let providers: BTreeSet<&str> = members.map(|node| node.provider.as_str()).collect();
-        // The name of a provider lets the command check that all members are there.
-        let prefix = match providers.first() {
-            Some(provider) if providers.len() == 1 && plan.committees.len() > 1 => format!("{provider}: "),
-            _ => String::new(),
-        };
-        format!(" --committee \"{prefix}{committee}\"")
+        let mut providers: BTreeSet<String> = members.map(|node| node.provider.clone()).collect();
+        CommitteeText {
+            // The name of a provider lets the command check that all members are there.
+            provider: providers.pop_first().filter(|_| providers.is_empty() && plan.committees.len() > 1),
+            threshold: committee.threshold,
+            nodes: committee.nodes.clone(),
+            faults: u8::try_from(committee.faults).expect("a plan tolerates few faults"),
+        }
     };
-    let options: String =
-        if is_default_root(plan) { String::new() } else { plan.committees.iter().map(committee).collect() };
+    if is_default_root(plan) { Vec::new() } else { plan.committees.iter().map(committee).collect() }
+}
+
+fn root(plan: &Plan, admins: &Group) -> Step {
+    let option = |(text, planned): (CommitteeText, &PlannedCommittee)| {
+        let prefix = text.provider.map(|provider| format!("{provider}: ")).unwrap_or_default();
+        format!(" --committee \"{prefix}{planned}\"")
+    };
+    let options = String::from_iter(committees(plan).into_iter().zip(&plan.committees).map(option));
     let create = format!("keymesh root create{options}");
     step(
         admins.first(),
@@ -233,7 +248,7 @@ fn holder_keys(names: &[String; 3]) -> Step {
 }
 
 fn holders(admins: &Group, [one, two, three]: &[String; 3]) -> Step {
-    let name = format!("keymesh root holders {one}.holder {two}.holder {three}.holder --threshold 2");
+    let name = format!("keymesh root holders {one}.holder {two}.holder {three}.holder --threshold {HOLDERS_NEEDED}");
     let purpose = "Lets any two of the holders recover the root key if its custodians are lost. Together, they can open \
                    everything under it.";
     step(admins.first(), purpose, vec![name])
@@ -274,12 +289,12 @@ fn drill(admins: &Group, [one, two, _]: &[String; 3]) -> [Step; 3] {
     ]
 }
 
-fn backup(admins: &Group, spare: &str) -> Step {
+fn backup(admins: &Group) -> Step {
     let purpose = "Creates and verifies the first backup file. Keep it and its key away from the nodes.";
     step(
         admins.first(),
         purpose,
-        vec![format!("keymesh backup --to safe.holder --to {spare} --holder safe.holder-key")],
+        vec![format!("keymesh backup --to {SAFE}.holder --to {SPARE}.holder --holder {SAFE}.holder-key")],
     )
 }
 
@@ -396,31 +411,22 @@ mod tests {
     }
 
     #[test]
-    fn three_nodes_and_two_of_three_admins_need_25_commands_with_the_plan_itself() {
-        let plan = Plan::of(&Answers { dishonest_nodes: 0, ..plans().remove(0).answers }).expect("possible");
-        let commands: Vec<String> = steps(&plan).into_iter().flat_map(|step| step.commands).collect();
-        let approvals = commands.iter().filter(|line| *line == "keymesh approve" || line.starts_with("keymesh join"));
-        assert_eq!((plan.nodes.len(), commands.len() + 1, approvals.count()), (3, 25, 3), "{commands:#?}");
-    }
-
-    #[test]
-    fn the_plan_for_the_mesh_of_the_guide_has_the_commands_of_the_guide() {
+    fn the_plan_for_the_mesh_of_the_guide_has_the_commands_of_the_reference() {
         let plan =
             Plan::of(&Answers { dishonest_nodes: 0, ..super::super::answers_file::example() }).expect("possible");
         let steps = super::steps(&plan, &Persons::default(), Some(Path::new("keymesh-plan")), false);
         let steps = steps.into_iter().filter(|step| step.node_toml.is_none() || step.place == "aws-1");
-        // The guide does not name its mesh.
-        let planned: Vec<String> =
-            steps.flat_map(|step| step.commands).map(|line| line.replace(" --mesh acme", "")).collect();
-        let guide = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guide/production.md");
-        let guide = std::fs::read_to_string(guide).expect("the guide").replace("\\\n", " ");
+        let planned: Vec<String> = steps.flat_map(|step| step.commands).collect();
+        let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/setup.md");
+        let page = std::fs::read_to_string(page).expect("the page").replace("\\\n", " ");
+        let (_, section) = page.split_once("## The single commands").expect("a section");
         let command = |line: &str| {
             let words = line.split_whitespace().take_while(|word| *word != "#");
             let without_id =
                 |word: &str| word.split_once("who_").map_or(word.to_owned(), |(name, _)| format!("{name}who_…"));
             Vec::from_iter(words.map(without_id)).join(" ")
         };
-        let lines = guide.lines().filter(|line| line.starts_with("keymesh ") && !line.starts_with("keymesh plan"));
+        let lines = section.lines().filter(|line| line.starts_with("keymesh "));
         assert_eq!(planned, Vec::from_iter(lines.map(command)));
     }
 

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Creates the bucket for backups at AWS, and three users. Run it once, as an admin of another account than the nodes'.
-# Names of buckets are unique in the world. If this one is taken, change it here and in the commands of plan.md.
+# Names of buckets are unique in the world. If this one is taken, change it here and in keymesh_backups of hosts.yml.
 set -eu
 umask 077
 bucket=@NAME@

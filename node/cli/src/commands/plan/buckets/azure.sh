@@ -1,6 +1,6 @@
 #!/bin/sh
 # Creates the container for backups at Azure, and three signatures. Run it as an owner of another subscription than the nodes'.
-# Names of storage accounts are unique in the world. If this one is taken, change it here and in the commands of plan.md.
+# Names of storage accounts are unique in the world. If this one is taken, change it here and in keymesh_backups of hosts.yml.
 # The signatures end with the next calendar year, and `keymesh status` warns before that. Run this again to get new ones.
 set -eu
 umask 077

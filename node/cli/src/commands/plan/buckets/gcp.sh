@@ -1,7 +1,7 @@
 #!/bin/sh
 # Creates the bucket for backups at Google, and the identities that use it. These are attached to machines, and have no keys.
 # The commands and rights come from Google's documentation, and were not tried.
-# Names of buckets are unique in the world. If this one is taken, change it here and in the commands of plan.md.
+# Names of buckets are unique in the world. If this one is taken, change it here and in keymesh_backups of hosts.yml.
 set -eu
 project=${1:?name the project for the bucket, and then that of the nodes}
 nodes=${2:?also name the project of the nodes}
