@@ -3,6 +3,7 @@
 //! - Before the client has verified that the peer is the pinned node, or a node of the mesh ([`Trust`]), it sends only
 //!   `GET /v1/membership`.
 //! - A session's proof is signed for this connection, node, mesh and tenant, so it cannot be used elsewhere.
+//! - A session's [`Pass`] opens further sessions at the same node, which only read.
 //! - A released key can be opened only with this session's one-time key and under its request's id.
 //! - One request is in flight at a time, except that the first release can be requested together with the session.
 //!
@@ -15,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use keymesh_wire::api::{
     HYBRID_KEY_HEADER, LEVEL_HEADER, Membership, NodeInfo, QuorumReleased, Release, Released, SessionOpen,
-    SessionOpened,
+    SessionOpened, SessionResume, SessionResumed,
 };
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
@@ -26,6 +27,7 @@ use keymesh_wire::membership::{ConfirmedRoster, MEMBERSHIP_BYTES, Members, Opera
 use keymesh_wire::request::{Receipt, SessionProof, session_info};
 use keymesh_wire::sealing::recipient::OneTimeKeys;
 use keymesh_wire::sealing::{ENCAPSULATED, SealingSecret, SessionOpener};
+use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::sign::{Identity, Signer};
 use keymesh_wire::suite::{LEVEL, Suite};
 use serde::Serialize;
@@ -52,6 +54,7 @@ pub(crate) type ReleaseResult = Result<(DataKey, Released), ClientError>;
 type Followed = (Members, Option<RosterPin>);
 
 const SESSION: &str = "/v1/session";
+const RESUME: &str = "/v1/session/resume";
 const RELEASE: &str = "/v1/release";
 
 /// The rule for authenticating a node.
@@ -327,6 +330,20 @@ impl Client {
         self.finish_session(opening, opened)
     }
 
+    /// Opens a session that only reads, for any tenant, without a signature.
+    ///
+    /// # Errors
+    /// [`ClientError`]; [`Code::SessionInvalid`] if the pass has expired.
+    pub fn resume_session(mut self, pass: &Pass, tenant: TenantId) -> Result<Session, ClientError> {
+        // Another node could use the pass itself.
+        if pass.node != self.node {
+            return Err(ClientError::OtherNode { address: self.address, expected: pass.node, found: self.node });
+        }
+        let resume = SessionResume { pass: pass.secret.expose_secret().to_vec(), tenant };
+        let SessionResumed {} = self.post_json(RESUME, &resume)?;
+        Ok(Session { client: self, opener: None, pass: None, tenant, agent: pass.principal })
+    }
+
     /// Opens a session like [`Client::open_session`], and requests a key like [`Session::release_as`] in the same round
     /// trip.
     ///
@@ -380,7 +397,12 @@ impl Client {
             .map_err(|_| self.malformed("the session's encapsulated key has the wrong length"))?;
         let opener = SessionOpener::new(&recipient, &encapsulated, &session_info(&proof))
             .map_err(|_| self.malformed("the session's encapsulated key is invalid"))?;
-        Ok(Session { client: self, opener, tenant: proof.tenant, agent: proof.agent })
+        let pass = opened.pass.map(|pass| Pass {
+            node: self.node,
+            principal: proof.agent,
+            secret: SecretBytes::from_vec(pass),
+        });
+        Ok(Session { client: self, opener: Some(opener), pass, tenant: proof.tenant, agent: proof.agent })
     }
 
     fn exchange<A: DeserializeOwned>(
@@ -540,11 +562,21 @@ impl Opening {
     }
 }
 
+/// A node's confirmation that a principal has proved its key to it; see [`Client::resume_session`].
+#[derive(Debug)]
+pub struct Pass {
+    node: NodeId,
+    principal: PrincipalId,
+    secret: SecretBytes,
+}
+
 /// A connection on which an identity is authenticated for one tenant.
 #[derive(Debug)]
 pub struct Session {
     client: Client,
-    opener: SessionOpener,
+    /// `None` in a resumed session, which gets no keys.
+    opener: Option<SessionOpener>,
+    pass: Option<Pass>,
     tenant: TenantId,
     agent: PrincipalId,
 }
@@ -572,7 +604,8 @@ impl Session {
         if released.key != request.key || request.version.is_some_and(|version| version != released.version) {
             return Err(self.client.malformed("it sent another key or version than requested"));
         }
-        let Ok(bytes) = self.opener.open(request.request.as_bytes(), &released.sealed) else {
+        let opened = self.opener.as_mut().map(|opener| opener.open(request.request.as_bytes(), &released.sealed));
+        let Some(Ok(bytes)) = opened else {
             // A session's messages can only be opened in order, so after a failure no later one can be opened reliably.
             self.client.usable = false;
             return Err(ClientError::Sealed { address: self.client.address });
@@ -607,6 +640,11 @@ impl Session {
     /// Returns the underlying connection.
     pub fn client_mut(&mut self) -> &mut Client {
         &mut self.client
+    }
+
+    /// Removes and returns the pass that the node sent when it verified the signature.
+    pub fn take_pass(&mut self) -> Option<Pass> {
+        self.pass.take()
     }
 
     pub fn tenant(&self) -> TenantId {

@@ -151,7 +151,7 @@ impl Conversation {
         let recipient = SealingPublic::from_bytes(proof.recipient).expect("a key");
         let (sealer, encapsulated) = SessionSealer::new(&recipient, &session_info(&proof), &mut system::randomness());
         self.session = Some((proof.into_payload(), sealer));
-        Reply::ok(&SessionOpened { encapsulated: encapsulated.to_vec() })
+        Reply::ok(&SessionOpened { encapsulated: encapsulated.to_vec(), pass: None })
     }
 
     /// Releases a key of 32 sevens like an honest node.

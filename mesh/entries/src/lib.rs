@@ -23,6 +23,7 @@ pub mod key_lengths;
 pub mod keys;
 pub mod members;
 pub mod overview;
+pub mod pass;
 pub mod reader;
 pub mod revocations;
 pub mod sealing_keys;

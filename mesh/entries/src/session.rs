@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use keymesh_mesh::release::{Attestation, ReleaseRequest, RequestHistory, ShownQuote};
 use keymesh_mesh::view::View;
-use keymesh_wire::api::{SessionOpen, SessionOpened};
+use keymesh_wire::api::{SessionOpen, SessionOpened, SessionResume};
 use keymesh_wire::envelope::Verified;
 use keymesh_wire::error::{Code, WireError};
 use keymesh_wire::ids::{KeyId, MeshId, NodeId, PrincipalId, RequestId, TenantId};
@@ -13,6 +13,8 @@ use keymesh_wire::sealing::{SealingPublic, SessionSealer};
 use keymesh_wire::secret::SecretBytes;
 use keymesh_wire::time::WallTime;
 use rand_core::CryptoRng;
+
+use crate::pass::PassKey;
 
 /// The identity that a session proved, and the tenant for which it was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,11 +38,13 @@ impl Caller {
 
 /// The node's end of a connection, which the proof of a session has to name.
 #[derive(Debug, Clone, Copy)]
-pub struct Endpoint {
+pub struct Endpoint<'n> {
     pub mesh: MeshId,
     pub node: NodeId,
     /// The secret that both ends of the connection derive.
     pub exporter: [u8; 32],
+    pub passes: &'n PassKey,
+    pub now: WallTime,
 }
 
 /// A proved identity, and the state that seals released keys to it.
@@ -49,7 +53,8 @@ pub struct Session {
     principal: PrincipalId,
     tenant: TenantId,
     quote: Option<ShownQuote>,
-    sealer: SessionSealer,
+    /// `None` in a resumed session, which only reads.
+    sealer: Option<SessionSealer>,
 }
 
 impl Session {
@@ -59,7 +64,7 @@ impl Session {
     /// [`Code::SessionInvalid`], or that of a malformed quote.
     pub fn open(
         open: &SessionOpen,
-        at: &Endpoint,
+        at: &Endpoint<'_>,
         rng: &mut impl CryptoRng,
     ) -> Result<(Self, SessionOpened), WireError> {
         let proof = Verified::<SessionProof>::from_bytes(&open.proof)
@@ -77,8 +82,24 @@ impl Session {
         let recipient = SealingPublic::from_bytes(proof.recipient).map_err(|error| invalid(&error.to_string()))?;
         let (sealer, encapsulated) = SessionSealer::new(&recipient, &session_info(&proof), rng);
         let quote = ShownQuote::of(&proof, proof.tenant, open.quote.as_deref())?;
-        let session = Self { principal: proof.agent, tenant: proof.tenant, quote, sealer };
-        Ok((session, SessionOpened { encapsulated: encapsulated.to_vec() }))
+        let session = Self { principal: proof.agent, tenant: proof.tenant, quote, sealer: Some(sealer) };
+        let pass = Some(at.passes.issue(&proof.agent, at.now));
+        Ok((session, SessionOpened { encapsulated: encapsulated.to_vec(), pass }))
+    }
+
+    /// Opens a session that only reads, for the principal of a pass.
+    ///
+    /// # Errors
+    /// [`Code::SessionInvalid`].
+    pub fn resume(resume: &SessionResume, at: &Endpoint<'_>) -> Result<Self, WireError> {
+        let invalid = || WireError::new(Code::SessionInvalid, "the pass is invalid or has expired; sign a new proof");
+        let principal = at.passes.verify(&resume.pass, at.now).ok_or_else(invalid)?;
+        Ok(Self { principal, tenant: resume.tenant, quote: None, sealer: None })
+    }
+
+    /// Returns true if the principal signed a proof for this connection. Otherwise, it may only read.
+    pub fn is_signed(&self) -> bool {
+        self.sealer.is_some()
     }
 
     pub fn principal(&self) -> PrincipalId {
@@ -103,7 +124,7 @@ impl Session {
     /// # Errors
     /// [`Code::SessionRequired`] if the session can seal no more messages.
     pub fn seal(&mut self, request: &RequestId, key: &SecretBytes) -> Result<Vec<u8>, WireError> {
-        let sealed = self.sealer.seal(request.as_bytes(), key.expose_secret());
+        let sealed = self.sealer.as_mut().ok_or_else(no_session)?.seal(request.as_bytes(), key.expose_secret());
         sealed.map_err(|error| WireError::new(Code::SessionRequired, error.to_string()))
     }
 }

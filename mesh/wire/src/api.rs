@@ -9,6 +9,7 @@
 //! | `POST /v1/first-block` | [`FirstBlock`] | [`Submitted`] with the block, or with nothing if the node lacks it |
 //! | `POST /v1/addresses` | [`Addresses`] | [`Addresses`]: every record this node knows |
 //! | `POST /v1/session` | [`SessionOpen`] | [`SessionOpened`] |
+//! | `POST /v1/session/resume` | [`SessionResume`] | [`SessionResumed`] |
 //! | `POST /v1/enrol` | [`Enrol`] | [`Enrolled`] |
 //! | `POST /v1/check-evidence` | [`CheckEvidence`] | [`EvidenceAccepted`] |
 //! | `GET /v1/sealing-keys` | | [`crate::fleet::SealingKeys`] |
@@ -152,7 +153,30 @@ pub struct SessionOpened {
     /// The encapsulated key from which the agent creates the HPKE context that decrypts this session's releases.
     #[serde(with = "base64")]
     pub encapsulated: Vec<u8>,
+    /// The secret for [`SessionResume`] at this node. Earlier versions send none.
+    #[serde(default, with = "crate::codec::base64_option", skip_serializing_if = "Option::is_none")]
+    pub pass: Option<Vec<u8>>,
 }
+
+/// Opens a session that only reads, without a new signature.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SessionResume {
+    /// The pass from this node's [`SessionOpened`].
+    #[serde(with = "base64")]
+    pub pass: Vec<u8>,
+    pub tenant: TenantId,
+}
+
+impl std::fmt::Debug for SessionResume {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SessionResume").field("tenant", &self.tenant).finish_non_exhaustive()
+    }
+}
+
+/// The response to [`SessionResume`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionResumed {}
 
 /// Requests the enrolment of an instance.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -7,7 +7,8 @@ use data_encoding::HEXUPPER;
 use keymesh_entries::excerpts::machines::{MachineQuery, NameQuery};
 use keymesh_entries::excerpts::summary::{PresenceQuery, SummaryQuery};
 use keymesh_wire::api::{
-    Accuse, AuditQuery, Enrol, FirstBlock, HYBRID_KEY_HEADER, LEVEL_HEADER, QuorumRelease, Release, SessionOpen, Submit,
+    Accuse, AuditQuery, Enrol, FirstBlock, HYBRID_KEY_HEADER, LEVEL_HEADER, QuorumRelease, Release, SessionOpen,
+    SessionResume, Submit,
 };
 use keymesh_wire::entries::{CiphertextQuery, InstanceQuery, KeyQuery, RevocationQuery, StatementQuery};
 use keymesh_wire::error::{Code, WireError};
@@ -29,6 +30,7 @@ pub(super) enum Call {
     Status,
     SealingKeys,
     Session(SessionOpen),
+    Resume(SessionResume),
     Enrol(Enrol),
     AddOwnVersion(AddOwnVersion),
     Release(Release),
@@ -141,6 +143,7 @@ impl Call {
             ("GET", ["sealing-keys"]) => Self::SealingKeys,
             ("POST", ["addresses"]) => Self::Addresses,
             ("POST", ["session"]) => Self::Session(from_body(body)?),
+            ("POST", ["session", "resume"]) => Self::Resume(from_body(body)?),
             ("POST", ["enrol"]) => Self::Enrol(from_body(body)?),
             ("POST", ["own-keys"]) => Self::AddOwnVersion(from_body(body)?),
             ("POST", ["release"]) => Self::Release(from_body(body)?),

@@ -11,6 +11,7 @@ use keymesh_entries::excerpts::machines::{MachineExcerpt, MachineNames};
 use keymesh_entries::excerpts::policies::PolicyExcerpt;
 use keymesh_entries::excerpts::summary::{Presence, Summary};
 use keymesh_entries::members::MemberProof;
+use keymesh_entries::pass::PassKey;
 use keymesh_entries::sealing_keys::sealing_keys;
 use keymesh_entries::session::{Caller, Endpoint, Session, no_session};
 use keymesh_entries::visible_part::VisiblePart;
@@ -22,7 +23,7 @@ use keymesh_mesh::replica::Replica;
 use keymesh_mesh::view::View;
 use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditEntry, AuditPage, AuditQuery, AuditRef, Blob, FirstBlock, NodeInfo,
-    PeerStatus, QuorumRelease, Release, Released, Status, Submit, Submitted,
+    PeerStatus, QuorumRelease, Release, Released, SessionResumed, Status, Submit, Submitted,
 };
 use keymesh_wire::body::{CustodianAccusation, NodeCard, Scope};
 use keymesh_wire::codec;
@@ -68,10 +69,17 @@ impl Door<'_> {
             Call::Status => json(self.status()?),
             Call::SealingKeys => json(sealing_keys(&view, &self.caller(&view).ok_or_else(no_session)?)?),
             Call::Session(open) => {
-                let at = Endpoint { mesh, node, exporter: self.exporter };
+                let passes = PassKey::of(&self.world.nodes[self.node].identity);
+                let at = Endpoint { mesh, node, exporter: self.exporter, passes: &passes, now: self.now().wall };
                 let (session, opened) = Session::open(&open, &at, &mut self.world.nodes[self.node].rng)?;
                 *self.session = Some(session);
                 json(opened)
+            }
+            Call::Resume(resume) => {
+                let passes = PassKey::of(&self.world.nodes[self.node].identity);
+                let at = Endpoint { mesh, node, exporter: self.exporter, passes: &passes, now: self.now().wall };
+                *self.session = Some(Session::resume(&resume, &at)?);
+                json(SessionResumed {})
             }
             Call::Enrol(enrol) => {
                 let handle =

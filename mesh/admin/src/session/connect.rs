@@ -224,7 +224,7 @@ fn probe(env: &Env, address: SocketAddr, trust: Trust, mesh: MeshId) {
     });
 }
 
-/// Connects and opens a session for a tenant.
+/// Connects and opens a session in which to read a tenant. The key signs only the first one at each node.
 pub fn open_session(
     env: &Env,
     door: &Door,
@@ -232,7 +232,7 @@ pub fn open_session(
     signer: &dyn Signer,
     tenant: TenantId,
 ) -> Result<Session, ClientError> {
-    open(env, door, mesh)?.open_session_by(signer, tenant)
+    env.passes.open_session(|| open(env, door, mesh), signer, tenant)
 }
 
 /// Calls `ask` for all doors in parallel, and returns the results in the order of the doors.
@@ -293,13 +293,13 @@ impl<'e> Reader<'e> {
     }
 
     fn ask(&self, door: &Door, document: DocumentId) -> Result<Vec<Vec<u8>>, ClientError> {
-        let client = open(self.env, door, self.mesh)?;
         match &self.signer {
-            Some(signer) if document != self.mesh.into() => {
-                read_statements(client.open_session_by(&**signer, document.into())?.client_mut(), document)
-            }
+            Some(signer) if document != self.mesh.into() => read_statements(
+                open_session(self.env, door, self.mesh, &**signer, document.into())?.client_mut(),
+                document,
+            ),
             _ => {
-                let mut client = client;
+                let mut client = open(self.env, door, self.mesh)?;
                 let returned = read_statements(&mut client, document)?;
                 if let Ok(Addresses { records }) = client.post_json("/v1/addresses", &Addresses::default()) {
                     self.env.addresses.learn(self.mesh, &records);

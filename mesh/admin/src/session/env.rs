@@ -21,6 +21,7 @@ use super::connect::{self, FetchedDocument};
 use super::context::Context;
 use super::folding::ValidEnvelopes;
 use super::known_admins::Doubts;
+use super::passes::Passes;
 use super::signer;
 use crate::error::AdminError;
 use crate::report::outcome::Unconfirmed;
@@ -104,6 +105,7 @@ pub struct Env {
     warnings: Mutex<Vec<Warning>>,
     /// The key that signs, or the reason why it cannot be used.
     signer: OnceLock<Result<Arc<dyn Signer>, AdminError>>,
+    pub(super) passes: Passes,
     /// The mesh's state as this command first read it.
     mesh_document: OnceLock<FetchedDocument>,
     /// The document that this command changes, for questions to the user.
@@ -173,6 +175,7 @@ impl Env {
             silent: Arc::new(Mutex::new(SilentNodes::new(PROBE_PAUSE))),
             warnings: Mutex::default(),
             signer: OnceLock::new(),
+            passes: Passes::default(),
             mesh_document: OnceLock::new(),
             changed: Mutex::default(),
             unconfirmed: OnceLock::new(),

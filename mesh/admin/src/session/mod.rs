@@ -44,6 +44,7 @@ pub(crate) mod outdated_proposal;
 pub(crate) mod partial_change_set;
 pub mod partial_tenant;
 mod partition;
+mod passes;
 pub mod places;
 pub mod presence;
 pub(crate) mod refusals;

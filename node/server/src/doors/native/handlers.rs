@@ -18,7 +18,7 @@ use keymesh_wire::api::{
     Accuse, Accused, Addresses, AuditCopies, AuditPage, AuditQuery, AuditRef, Blob, CheckEvidence, ConsoleLink,
     DocumentStatements, Enrol, Enrolled, EvidenceAccepted, FirstBlock, HYBRID_KEY_HEADER, Membership, NodeInfo,
     OpenConsole, QuorumRelease, QuorumReleased, Release, Released, Renew, RenewQuery, Renewed, SessionOpen,
-    SessionOpened, Submit, Submitted,
+    SessionOpened, SessionResume, SessionResumed, Submit, Submitted,
 };
 use keymesh_wire::backup::confirmation::BackupConfirmed;
 use keymesh_wire::disks::DiskAnswer;
@@ -108,7 +108,17 @@ pub(super) async fn addresses(State(shared): Node, Extension(connection): Conn, 
 
 pub(super) async fn session(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<SessionOpened> {
     let open: SessionOpen = body::json(body, shared.body_bytes).await?;
-    Ok(Json(connection.open(&shared.node, &open).await?))
+    Ok(Json(connection.open(&shared.node, &shared.passes, &open).await?))
+}
+
+pub(super) async fn resume_session(
+    State(shared): Node,
+    Extension(connection): Conn,
+    body: Body,
+) -> Answer<SessionResumed> {
+    let resume: SessionResume = body::json(body, shared.body_bytes).await?;
+    connection.resume(&shared.node, &shared.passes, &resume)?;
+    Ok(Json(SessionResumed {}))
 }
 
 pub(super) async fn enrol(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Enrolled> {
@@ -136,7 +146,7 @@ pub(super) async fn check_evidence(
 
 pub(super) async fn release(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Released> {
     let asked: Release = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     if caller.tenant != asked.tenant {
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
@@ -170,7 +180,7 @@ pub(super) async fn release(State(shared): Node, Extension(connection): Conn, bo
 }
 
 pub(super) async fn sealing_keys(State(shared): Node, Extension(connection): Conn) -> Answer<SealingKeys> {
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.sealing_keys(&caller, &connection.allowance)?))
 }
 
@@ -182,7 +192,7 @@ pub(super) async fn renew(
 ) -> Answer<Renewed> {
     let versions = query_of::<RenewQuery>(query.as_deref())?.versions()?;
     let asked: Renew = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     if caller.tenant != asked.tenant {
         return Err(WireError::new(Code::SessionInvalid, "the session is for another tenant").into());
     }
@@ -200,7 +210,7 @@ pub(super) async fn store_header_copy(
     body: Body,
 ) -> Answer<Submitted> {
     let asked = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.store_header_copy(&caller, asked, &connection.allowance).await?))
 }
 
@@ -210,7 +220,7 @@ pub(super) async fn find_header_copies(
     body: Body,
 ) -> Answer<HeaderCopies> {
     let asked = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.find_header_copies(&caller, asked, &connection.allowance).await?))
 }
 
@@ -220,7 +230,7 @@ pub(super) async fn confirm_backup(
     body: Body,
 ) -> Answer<BackupConfirmed> {
     let asked = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.confirm_backup(&caller.tenant, asked).await?))
 }
 
@@ -231,7 +241,7 @@ pub(super) async fn quorum_release(
     body: Body,
 ) -> Answer<QuorumReleased> {
     let asked: QuorumRelease = body::json(body, shared.body_bytes).await?;
-    let (caller, key) = (connection.caller(&shared.node), hybrid_key(&headers)?);
+    let (caller, key) = (connection.signed_caller(&shared.node), hybrid_key(&headers)?);
     let answer = shared.node.quorum_release(asked, key, caller.as_ref(), &connection.allowance);
     Ok(Json(answer.await?))
 }
@@ -243,7 +253,7 @@ pub(super) async fn gateway(
     body: Body,
 ) -> Answer<QuorumReleased> {
     let asked: GatewayUse = body::json(body, shared.body_bytes).await?;
-    let (caller, key) = (connection.caller(&shared.node), hybrid_key(&headers)?);
+    let (caller, key) = (connection.signed_caller(&shared.node), hybrid_key(&headers)?);
     let answer = shared.node.use_for_client(asked, key, caller.as_ref(), &connection.allowance);
     Ok(Json(answer.await?))
 }
@@ -258,7 +268,7 @@ fn hybrid_key(headers: &HeaderMap) -> Result<Option<HybridPublic>, WireError> {
 
 pub(super) async fn accusations(State(shared): Node, Extension(connection): Conn, body: Body) -> Answer<Accused> {
     let accuse: Accuse = body::json(body, shared.body_bytes).await?;
-    let caller = connection.caller(&shared.node).ok_or_else(no_session)?;
+    let caller = connection.signed_caller(&shared.node).ok_or_else(no_session)?;
     Ok(Json(shared.node.accuse(&caller, &accuse, &connection.allowance).await?))
 }
 

@@ -22,6 +22,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::{Extension, Router};
 use hyper::Request;
 use hyper::body::Incoming;
+use keymesh_entries::pass::PassKey;
 use keymesh_entries::reader;
 use keymesh_listener::{BindError, Listener, Protocol, http, tls};
 use keymesh_wire::api::LEVEL_HEADER;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     pub(crate) node: Arc<Node>,
     /// Maximum size of a request body.
     pub(crate) body_bytes: usize,
+    passes: PassKey,
 }
 
 /// Binds the port and creates the certificate.
@@ -54,8 +56,9 @@ pub(crate) struct Shared {
 pub fn bind(identity: &Identity, config: &Config) -> Result<Door, BindError> {
     let listener = Listener::bind(config.listen.door, "listen.door", tls::config(identity, "http/1.1")?)?;
     let (body_bytes, allow_faults) = (config.limits.body_bytes, config.allow_faults);
+    let passes = PassKey::of(identity);
     Ok(Door::new(listener, move |node| {
-        let shared = Arc::new(Shared { node, body_bytes });
+        let shared = Arc::new(Shared { node, body_bytes, passes });
         Api { router: routes::router(shared.clone(), allow_faults), shared }
     }))
 }

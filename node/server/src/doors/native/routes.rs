@@ -25,6 +25,7 @@ fn routes() -> Vec<Route> {
         ("post", "/v1/first-block", post(handlers::first_block)),
         ("post", "/v1/addresses", post(handlers::addresses)),
         ("post", "/v1/session", post(handlers::session)),
+        ("post", "/v1/session/resume", post(handlers::resume_session)),
         ("post", "/v1/enrol", post(handlers::enrol)),
         ("post", "/v1/own-keys", post(handlers::add_own_version)),
         ("post", "/v1/check-evidence", post(handlers::check_evidence)),
