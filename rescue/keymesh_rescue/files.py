@@ -1,6 +1,7 @@
 """Reading and writing files. Keys go only to a new private file, or to a descriptor that is no terminal."""
 
 import base64
+import getpass
 import io
 import os
 import re
@@ -11,7 +12,10 @@ from pathlib import Path
 from . import container
 from .encoding import InvalidError, RescueError, require
 from .holder import HolderKey, Recipient
+from .protected import ProtectedKey
 
+PASSPHRASE_FILE = "KEYMESH_HOLDER_PASSPHRASE_FILE"
+TRIES = 3
 MAX_KEY_FILE = 16 << 10
 MAX_MESSAGE = 64 << 20
 MAX_WRAPPINGS = 16
@@ -34,11 +38,15 @@ def about(path: object, advice: str = "") -> Iterator[None]:
 
 def _read_text(path: Path, limit: int) -> str:
     """Reads text, even if an editor or a mail program has changed its form."""
+    return unwrap(_decode(path, limit))
+
+
+def _decode(path: Path, limit: int) -> str:
     with path.open("rb") as stream:
         data = stream.read(limit + 1)
     require(len(data) <= limit, f"the file has more than {limit} bytes, so it is the wrong one")
     encoding = "utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig"
-    return unwrap(data.decode(encoding, errors="replace"))
+    return data.decode(encoding, errors="replace")
 
 
 def unwrap(text: str) -> str:
@@ -59,7 +67,35 @@ def unwrap(text: str) -> str:
 
 def read_key(path: Path) -> HolderKey:
     with about(path):
-        return HolderKey.parse(_read_text(path, MAX_KEY_FILE))
+        text = _read_text(path, MAX_KEY_FILE)
+        is_age = text.startswith(("age-encryption.org/", "-----BEGIN AGE"))
+        require(not is_age, "the file is encrypted with age; decrypt it into a pipe")
+        protected = ProtectedKey.parse(text)
+        return _unlock(protected, path) if protected else HolderKey.parse(text)
+
+
+def _unlock(protected: ProtectedKey, path: Path) -> HolderKey:
+    """Opens a key with the passphrase that the environment names, or else with one that the user types."""
+    if name := os.environ.get(PASSPHRASE_FILE):
+        with about(f"{PASSPHRASE_FILE} names {name}"):
+            if key := protected.open(_decode(Path(name), MAX_KEY_FILE).removesuffix("\n").removesuffix("\r")):
+                return key
+            raise RescueError("this is not the passphrase; name the right file, or unset the variable")
+    try:
+        # Without a terminal, getpass would read standard input, which has the answers to other questions.
+        os.close(os.open("/dev/tty", os.O_RDWR))
+    except OSError:
+        raise RescueError(
+            f"the key has a passphrase, but there is no terminal to ask for it; name its file in {PASSPHRASE_FILE}"
+        ) from None
+    for attempt in range(TRIES):
+        try:
+            typed = getpass.getpass(f"{'Wrong. ' if attempt else ''}Passphrase of {path}: ")
+        except (EOFError, UnicodeError):
+            raise RescueError("no readable passphrase was given; try again") from None
+        if key := protected.open(typed):
+            return key
+    raise RescueError(f"the passphrase was wrong {TRIES} times")
 
 
 def read_message(kind: container.Kind, path: Path, key: HolderKey) -> list[bytes]:

@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use keymesh_client::atomic_file::AtomicFile;
-use keymesh_client::holder::HolderSecret;
+use keymesh_client::holder::{HolderSecret, PROTECTED_TITLE};
 use zeroize::Zeroizing;
 
 /// Number of bytes at the start of a file that show whether it contains a key.
@@ -43,7 +43,8 @@ fn ensure_no_key(out: &Path) -> io::Result<()> {
     let mut start = Zeroizing::new([0u8; KEY_BYTES]);
     let length = File::open(out)?.read(&mut start[..])?;
     let text = start[..length].utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    if text.contains("keymesh identity key ") || text.contains("PRIVATE KEY-----") || HolderSecret::parse(text).is_ok()
+    if ["keymesh identity key ", "PRIVATE KEY-----", PROTECTED_TITLE].iter().any(|title| text.contains(title))
+        || HolderSecret::parse(text).is_ok()
     {
         return Err(io::Error::other("it contains a key, which is never overwritten; name another file"));
     }

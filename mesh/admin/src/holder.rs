@@ -2,18 +2,22 @@
 
 pub mod confirm;
 pub mod open;
+pub mod protected;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::holder::{HolderCard, HolderSecret};
 use keymesh_client::keyfile;
 use keymesh_custody::epochs::holder::{MAX_HOLDERS, public_key, public_keys};
 use keymesh_custody::{MemberIndex, Ristretto};
 use keymesh_wire::body::BackupRequirement;
 use keymesh_wire::sealing::SealingPublic;
+use keymesh_wire::secret::SecretBytes;
 use serde::Serialize;
 
+use self::protected::ProtectedKey;
 use crate::error::AdminError;
 use crate::session::env::Env;
 use crate::session::holder_exchange::{self, read_card};
@@ -29,6 +33,46 @@ pub fn create(
     out: Option<&Path>,
     show: impl FnOnce(&HolderSecret) -> Result<(), AdminError>,
 ) -> Result<NewHolder, AdminError> {
+    generate(env, name, out, |secret| match out {
+        Some(out) => Ok(keyfile::create_with(out, secret.to_text().expose_secret())?),
+        None => show(secret),
+    })
+}
+
+/// Creates a key and its card, and writes the key to `out`, encrypted with the result of `passphrase`.
+pub fn create_protected(
+    env: &Env,
+    name: &str,
+    out: &Path,
+    passphrase: impl FnOnce() -> Result<SecretBytes, AdminError>,
+) -> Result<NewHolder, AdminError> {
+    generate(env, name, Some(out), |secret| {
+        Ok(keyfile::create_with(out, ProtectedKey::seal(&env.platform, secret, &passphrase()?).to_text().as_bytes())?)
+    })
+}
+
+/// Replaces the key file at `path`, which contains `secret`, by one with this passphrase or without one.
+pub fn protect(
+    env: &Env,
+    path: &Path,
+    secret: &HolderSecret,
+    passphrase: Option<&SecretBytes>,
+) -> Result<RewrittenKey, AdminError> {
+    let text = match passphrase {
+        Some(passphrase) => SecretBytes::from_string(ProtectedKey::seal(&env.platform, secret, passphrase).to_text()),
+        None => secret.to_text(),
+    };
+    AtomicFile::rewrite(path, text.expose_secret()).map_err(|source| AdminError::file(path, "write", source))?;
+    Ok(RewrittenKey { key_file: path_text(path), has_passphrase: passphrase.is_some() })
+}
+
+/// Creates a key and its card. `keep` shows the key, or writes it to `out`.
+fn generate(
+    env: &Env,
+    name: &str,
+    out: Option<&Path>,
+    keep: impl FnOnce(&HolderSecret) -> Result<(), AdminError>,
+) -> Result<NewHolder, AdminError> {
     let name = names::new_name(name)?;
     let card_name = format!("{name}.holder");
     let path = out.map_or_else(|| PathBuf::from(&card_name), |out| out.with_file_name(&card_name));
@@ -40,7 +84,7 @@ pub fn create(
     }
     let secret = HolderSecret::generate(&mut env.platform.rng());
     let card = card_of(name, &secret);
-    save(&path, &card, &secret, out, show)?;
+    save(&path, &card, out, || keep(&secret))?;
     let report = NewHolder {
         fingerprint: card.fingerprint(),
         name: card.name,
@@ -50,21 +94,17 @@ pub fn create(
     Ok(report)
 }
 
-/// Passes the key to `out` or `show`, and then gives the card its name. After an interruption, a card without its key would
+/// Lets `keep` show the key or write it to `out`, and then gives the card its name. After an interruption, a card without its key would
 /// let users make backups that nothing opens.
 fn save(
     path: &Path,
     card: &HolderCard,
-    secret: &HolderSecret,
     out: Option<&Path>,
-    show: impl FnOnce(&HolderSecret) -> Result<(), AdminError>,
+    keep: impl FnOnce() -> Result<(), AdminError>,
 ) -> Result<(), AdminError> {
     // Write it first, so that the holder does not copy a key whose card then fails.
     let draft = holder_exchange::draft(path, card)?;
-    match out {
-        Some(out) => keyfile::create_with(out, secret.to_text().expose_secret())?,
-        None => show(secret)?,
-    }
+    keep()?;
     draft.place().map_err(|source| {
         let _ = out.map(fs::remove_file);
         AdminError::file(path, "write", source)
@@ -147,6 +187,25 @@ impl Render for NewHolder {
     }
 }
 
+/// The result of `keymesh holder protect`.
+#[derive(Debug, Serialize)]
+pub struct RewrittenKey {
+    key_file: String,
+    has_passphrase: bool,
+}
+
+impl Render for RewrittenKey {
+    fn text(&self, _: &View) -> String {
+        let file = &self.key_file;
+        match self.has_passphrase {
+            true => format!(
+                "{file} now opens only with this passphrase, which cannot be recovered. Earlier copies open as before."
+            ),
+            false => format!("{file} has no passphrase, so anyone with a copy can use the key."),
+        }
+    }
+}
+
 /// The result of `keymesh holder upgrade`.
 #[derive(Debug, Serialize)]
 pub struct UpgradedCard {
@@ -199,6 +258,10 @@ mod tests {
     use super::*;
     use crate::testing::golden::assert_matches;
 
+    fn save_to(path: &Path, card: &HolderCard, secret: &HolderSecret, out: &Path) -> Result<(), AdminError> {
+        save(path, card, Some(out), || Ok(keyfile::create_with(out, secret.to_text().expose_secret())?))
+    }
+
     #[test]
     fn a_card_belongs_to_one_key() {
         let [first, second] = [(); 2].map(|()| HolderSecret::generate(&mut randomness()));
@@ -219,7 +282,7 @@ mod tests {
             let secret = HolderSecret::generate(&mut randomness());
             let card = card_of(name.into(), &secret);
             let old = HolderCard { hybrid: None, ..card.clone() };
-            save(&path(name), &old, &secret, Some(&path(&format!("{name}-key"))), |_| Ok(())).expect("saved");
+            save_to(&path(name), &old, &secret, &path(&format!("{name}-key"))).expect("saved");
             (card, secret)
         });
         assert!(upgrade(&path("ann"), || Ok(bobs_key)).is_err());
@@ -235,11 +298,11 @@ mod tests {
         let secret = HolderSecret::generate(&mut randomness());
         let card = card_of("ann".into(), &secret);
         fs::write(path("old.holder-key"), "another key").expect("written");
-        assert!(save(&path("ann.holder"), &card, &secret, Some(&path("old.holder-key")), |_| Ok(())).is_err());
+        assert!(save_to(&path("ann.holder"), &card, &secret, &path("old.holder-key")).is_err());
         assert!(!path("ann.holder").exists());
-        assert!(save(&path("missing/ann.holder"), &card, &secret, Some(&path("ann.holder-key")), |_| Ok(())).is_err());
+        assert!(save_to(&path("missing/ann.holder"), &card, &secret, &path("ann.holder-key")).is_err());
         assert!(!path("ann.holder-key").exists());
-        save(&path("ann.holder"), &card, &secret, Some(&path("ann.holder-key")), |_| Ok(())).expect("saved");
+        save_to(&path("ann.holder"), &card, &secret, &path("ann.holder-key")).expect("saved");
         assert!(path("ann.holder").exists() && path("ann.holder-key").exists());
     }
 
@@ -251,7 +314,7 @@ mod tests {
             assert!(!path.exists());
             Ok(())
         };
-        save(&path, &card_of("ann".into(), &secret), &secret, None, show).expect("saved");
+        save(&path, &card_of("ann".into(), &secret), None, || show(&secret)).expect("saved");
         assert!(path.exists());
     }
 

@@ -19,6 +19,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::recovery::{ALPHABET, SEPARATORS, check};
 
+/// The first words of a key file that has a passphrase. Its version follows.
+pub const PROTECTED_TITLE: &str = "keymesh holder key";
+
 const GROUPS: usize = 16;
 /// Number of groups in a printed line.
 const GROUPS_PER_LINE: usize = 4;

@@ -179,6 +179,8 @@ fn documented_commands_are_accepted() {
         "root recover recover-ann.answer recover-carl.answer",
         "holder new ann",
         "holder new ann --out ann.holder-key",
+        "holder new ann --out ann.holder-key --passphrase",
+        "holder protect ann.holder-key --remove",
         "holder show ann.holder --check",
         "holder upgrade ann.holder --holder ann.holder-key",
         "holder open drill.request --holder ann.holder-key",

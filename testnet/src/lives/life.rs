@@ -22,6 +22,9 @@ use crate::topology::Place;
 /// The pause before a command or a check is repeated.
 pub const PAUSE: Duration = Duration::from_millis(700);
 
+/// The file with the passphrase of those holders' keys that have one.
+pub(crate) const HOLDERS_PASSPHRASE: &str = "holders.passphrase";
+
 #[derive(Debug)]
 pub(crate) struct Life {
     // Before `net`, so that it ends before the directory is removed.
@@ -105,7 +108,8 @@ impl Life {
     pub(crate) fn keymesh_within(&self, person: &str, timeout: &str) -> Tool {
         let context = format!("--context=people/{person}.toml");
         let tenant = self.model.second_tenant.as_ref().map(|_| "--tenant=acme");
-        self.tool(&self.net.binaries.keymesh).with([&context, timeout]).with(tenant)
+        let tool = self.tool(&self.net.binaries.keymesh).setting("KEYMESH_HOLDER_PASSPHRASE_FILE", HOLDERS_PASSPHRASE);
+        tool.with([&context, timeout]).with(tenant)
     }
 
     /// Returns the command line without options that select anything. Its default context is Ann's.

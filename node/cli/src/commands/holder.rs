@@ -14,7 +14,8 @@ use keymesh_client::known_history::Fingerprint;
 
 use crate::input::confirm::Consent;
 use crate::input::confirm::is_asked;
-use crate::input::holder::read_secret;
+use crate::input::holder::{StoredKey, first_passphrase, read_secret, read_stored, unlock};
+use crate::input::new_passphrase;
 use crate::output::Output;
 
 /// Number of times that a holder can type the copy of a new key.
@@ -27,7 +28,7 @@ pub enum Command {
     #[command(after_help = "\
 Examples:
   keymesh holder new ann                        # shows the key once, to write it down
-  keymesh holder new ann --out ann.holder-key
+  keymesh holder new ann --out ann.holder-key --passphrase
 
 The key opens backups and, together with those of other holders, recovers roots. Nothing can revoke its access to existing
 backups and shares, so keep it offline and locked away. Typing errors in a written key are detected.")]
@@ -37,6 +38,25 @@ backups and shares, so keep it offline and locked away. Typing errors in a writt
         /// Write the key to this new file, readable only by you, instead of showing it; the card is next to it
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
+        /// Ask for a passphrase that encrypts the file
+        #[arg(long, requires = "out")]
+        passphrase: bool,
+    },
+    /// Set, change or remove the passphrase of a holder's key file; the key does not change
+    #[command(after_help = "\
+Examples:
+  keymesh holder protect ann.holder-key
+  keymesh holder protect ann.holder-key --remove
+
+Commands ask for the passphrase at the terminal, or read it from the file that KEYMESH_HOLDER_PASSPHRASE_FILE names. A
+forgotten passphrase is a lost key.")]
+    Protect {
+        /// The holder's key file, which is replaced
+        #[arg(value_name = "KEYFILE")]
+        file: PathBuf,
+        /// Store the key without a passphrase
+        #[arg(long)]
+        remove: bool,
     },
     /// Show a holder's card with its fingerprint, or check that a key belongs to it
     #[command(after_help = "\
@@ -105,7 +125,11 @@ came with the request.")]
 
 pub fn run(env: &Env, command: Command) -> Result<Output, AdminError> {
     match command {
-        Command::New { name, out } => create(env, &name, out.as_deref()),
+        Command::New { name, out: Some(out), passphrase: true } => {
+            Ok(Output::summary(&holder::create_protected(env, &name, &out, first_passphrase)?))
+        }
+        Command::New { name, out, .. } => create(env, &name, out.as_deref()),
+        Command::Protect { file, remove } => protect(env, &file, remove),
         Command::Show { card, holder, check } => {
             let secret = || (holder.is_some() || check).then(|| read_secret(holder.as_deref())).transpose();
             Ok(Output::summary(&holder::show(&card, secret)?))
@@ -127,6 +151,18 @@ pub fn create(env: &Env, name: &str, out: Option<&Path>) -> Result<Output, Admin
         if is_asked(env) { check_copy(env, secret) } else { Ok(()) }
     };
     Ok(Output::summary(&holder::create(env, name, out, show)?))
+}
+
+fn protect(env: &Env, file: &Path, remove: bool) -> Result<Output, AdminError> {
+    if file == Path::new("-") || (file.exists() && !file.is_file()) {
+        return Err(AdminError::usage(format!("{} is not a file", file.display())).hint("name the holder's key file"));
+    }
+    let (secret, passphrase) = match read_stored(Some(file))? {
+        StoredKey::Plain(secret) => (secret, (!remove).then(first_passphrase)),
+        // The environment can only name the old passphrase.
+        StoredKey::Protected(key) => (unlock(&key, file)?, (!remove).then(new_passphrase::ask)),
+    };
+    Ok(Output::summary(&holder::protect(env, file, &secret, passphrase.transpose()?.as_ref())?))
 }
 
 /// Has the holder type the key, because a wrong copy would otherwise be noticed in a disaster.

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use keymesh_client::holder::PROTECTED_TITLE;
+
 use super::production::DESTINATIONS;
 use super::{Step, fleets, machines, nodes, people};
 use crate::lives::commands::words;
 use crate::lives::fault::{Check, Fault};
-use crate::lives::life::{Life, list, text};
+use crate::lives::life::{HOLDERS_PASSPHRASE, Life, list, text};
 use crate::lives::model::{Backup, FOUNDERS, KeyState, Model, NodeState, Root};
 use crate::testnet::TIMEOUT;
 
@@ -59,6 +61,17 @@ pub const STEPS: &[Step] = &[
         run: |life| match life.may_agree("backup require safe.holder")? {
             Some(_) => life.must_agree("backup require --off").map(drop),
             None => Ok(()),
+        },
+    },
+    Step {
+        name: "protect-holder",
+        weight: |model| model.weight(true, 1),
+        // The holder then answers drills and recoveries with the passphrase, until this step removes it again.
+        run: |life| {
+            let file = format!("{}.holder-key", life.dice.pick(HOLDERS));
+            let option = if life.read(&file)?.starts_with(PROTECTED_TITLE) { " --remove" } else { "" };
+            life.write(HOLDERS_PASSPHRASE, "correct horse\n")?;
+            life.must("ann", &format!("holder protect {file}{option}")).map(drop)
         },
     },
     Step { name: "recover-roots", weight: |model| if model.awaits_recovery { 40 } else { 0 }, run: recover },
