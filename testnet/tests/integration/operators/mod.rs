@@ -20,6 +20,7 @@ mod owners;
 mod partition;
 mod people;
 mod permanent;
+mod personal_keys;
 mod placement;
 mod policies;
 mod released;

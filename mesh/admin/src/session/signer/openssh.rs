@@ -161,7 +161,7 @@ fn unreadable(path: &Path, expected: &'static str, error: ssh_key::Error) -> Adm
 fn other_kind(path: &Path, kind: &str) -> AdminError {
     let what = format!(
         "its type is {kind}; create an Ed25519 key with `ssh-keygen -t ed25519`. A hardware token needs a key that \
-         `ssh-add -L` lists as ssh-ed25519, as on an OpenPGP card; FIDO keys do not work. See \"Protect your key\" in planning.md"
+         `ssh-add -L` lists as ssh-ed25519, as on an OpenPGP card; FIDO keys do not work. See personal-keys.md"
     );
     AdminError::content(path, "an Ed25519 key", what)
 }
