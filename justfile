@@ -176,6 +176,10 @@ interfaces:
 arm *ARGS:
     .ci/arm {{ARGS}}
 
+# Check that the command line compiles for Apple's processors; needs micromamba, but no Mac
+apple *ARGS:
+    .ci/apple {{ARGS}}
+
 # Build the container images of node, gateway and keymesh-csi below target/packages; needs no container engine
 images:
     set -e; for what in node gateway csi; do .ci/image $what; done

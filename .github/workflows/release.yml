@@ -30,17 +30,33 @@ jobs:
           path: target/dist
           if-no-files-found: error
 
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install
+      - run: .ci/macos
+      - uses: actions/upload-artifact@v4
+        with:
+          name: macos
+          path: target/macos/*.tar.gz
+          if-no-files-found: error
+
   # The release stays a draft until a maintainer has signed its checksums. The key never reaches GitHub.
   draft:
-    needs: build
+    needs: [build, macos]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: dist
           path: dist
+          merge-multiple: true
+      - run: cd dist && sha256sum -- *-macos.tar.gz >> SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "$GITHUB_REF_NAME" dist/*
         env:
           GH_TOKEN: ${{ github.token }}

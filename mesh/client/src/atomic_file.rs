@@ -85,7 +85,7 @@ impl AtomicFile {
     /// # Errors
     /// [`io::ErrorKind::AlreadyExists`] if the target exists; it is not changed.
     pub fn place(self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()?;
+        sync(&File::open(&self.path)?)?;
         place_new(self.path, &self.target)?;
         sync_folder(folder(&self.target))
     }
@@ -96,7 +96,7 @@ impl AtomicFile {
     /// # Errors
     /// I/O errors of renaming; the old file then still exists.
     pub fn replace(self) -> io::Result<()> {
-        File::open(&self.path)?.sync_all()?;
+        sync(&File::open(&self.path)?)?;
         self.path.persist(&self.target)?;
         sync_folder(folder(&self.target))
     }
@@ -119,8 +119,27 @@ fn place_new(draft: TempPath, target: &Path) -> io::Result<()> {
     Ok(draft.persist(target).inspect_err(|_| _ = fs::remove_file(target))?)
 }
 
+#[cfg(not(target_os = "macos"))]
+fn sync(file: &File) -> io::Result<()> {
+    file.sync_all()
+}
+
+/// Syncs a file. On macOS, `sync_all` flushes the drive's cache, too, which network shares and some removable media refuse.
+#[cfg(target_os = "macos")]
+#[allow(unsafe_code)] // The standard library has no plain `fsync` there.
+fn sync(file: &File) -> io::Result<()> {
+    match file.sync_all() {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOTSUP | libc::ENOTTY | libc::EINVAL)) => {
+            // SAFETY: the descriptor is open.
+            let is_synced = unsafe { libc::fsync(std::os::fd::AsRawFd::as_raw_fd(file)) } == 0;
+            if is_synced { Ok(()) } else { Err(io::Error::last_os_error()) }
+        }
+        done => done,
+    }
+}
+
 fn sync_folder(folder: &Path) -> io::Result<()> {
-    match File::open(folder)?.sync_all() {
+    match sync(&File::open(folder)?) {
         // Some file systems cannot sync directories and report this error.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         done => done,

@@ -26,7 +26,7 @@ use webpki::aws_lc_rs::{
 use crate::deadline_stream::DeadlineStream;
 use crate::tls;
 
-/// The files in which systems keep the authorities that they trust: Debian, Red Hat, Fedora, openSUSE, Alpine.
+/// The files in which systems keep the authorities that they trust: Debian, Red Hat, Fedora, openSUSE, Alpine and macOS.
 const SYSTEM: &[&str] = &[
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",

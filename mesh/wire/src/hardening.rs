@@ -5,7 +5,7 @@
 //! owner can access the files that it creates; it may open as many files as its hard limit allows. No failure is fatal:
 //! a container that forbids one of the calls still gets the other protections, and the log names the missing one.
 //!
-//! [`crate::secret::arena`] locks memory. Nothing here protects against root.
+//! [`crate::secret::arena`] locks memory. Nothing here protects against root. macOS cannot refuse new privileges.
 
 use std::fmt;
 use std::io;
@@ -59,10 +59,13 @@ pub fn harden() -> Hardening {
     calls::set_umask(0o077);
     Hardening {
         no_core_dumps: calls::set_limit(calls::Resource::Core, 0, 0),
-        not_dumpable: calls::set_dumpable(false),
+        not_dumpable: calls::refuse_tracing(),
         no_new_privileges: calls::set_no_new_privileges(),
-        open_files: calls::limit(calls::Resource::OpenFiles)
-            .and_then(|(_, hard)| calls::set_limit(calls::Resource::OpenFiles, hard, hard).map(|()| hard)),
+        open_files: calls::limit(calls::Resource::OpenFiles).and_then(|(soft, hard)| {
+            // macOS reports no hard limit, but may refuse a soft one above its `OPEN_MAX`.
+            let raised = if cfg!(target_os = "macos") { hard.min(10_240).max(soft) } else { hard };
+            calls::set_limit(calls::Resource::OpenFiles, raised, hard).map(|()| raised)
+        }),
     }
 }
 
@@ -80,7 +83,12 @@ mod calls {
         if returned == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 
-    fn number(resource: Resource) -> libc::__rlimit_resource_t {
+    #[cfg(target_os = "linux")]
+    type ResourceNumber = libc::__rlimit_resource_t;
+    #[cfg(target_os = "macos")]
+    type ResourceNumber = libc::c_int;
+
+    fn number(resource: Resource) -> ResourceNumber {
         match resource {
             Resource::Core => libc::RLIMIT_CORE,
             Resource::OpenFiles => libc::RLIMIT_NOFILE,
@@ -105,11 +113,24 @@ mod calls {
         check(unsafe { libc::setrlimit(number(resource), &limit) })
     }
 
-    pub(super) fn set_dumpable(dumpable: bool) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    pub(super) fn refuse_tracing() -> io::Result<()> {
         // SAFETY: takes numbers only; the unused arguments are passed as zero as prctl(2) asks.
-        check(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, libc::c_ulong::from(dumpable), 0_u64, 0_u64, 0_u64) })
+        check(unsafe { libc::prctl(libc::PR_SET_DUMPABLE, 0_u64, 0_u64, 0_u64, 0_u64) })
     }
 
+    #[cfg(target_os = "macos")]
+    pub(super) fn refuse_tracing() -> io::Result<()> {
+        // SAFETY: this request ignores its other arguments.
+        check(unsafe { libc::ptrace(libc::PT_DENY_ATTACH, 0, std::ptr::null_mut(), 0) })
+    }
+
+    #[cfg(target_os = "macos")]
+    pub(super) fn set_no_new_privileges() -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    #[cfg(target_os = "linux")]
     pub(super) fn set_no_new_privileges() -> io::Result<()> {
         // SAFETY: takes numbers only; prctl(2) demands zero for the unused ones.
         check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) })

@@ -11,6 +11,14 @@ pub fn failed(error: impl NodeError) -> AdminError {
     error.into_error()
 }
 
+/// Returns an error on a system that lacks what protects a node's memory and disk.
+pub(crate) fn ensure_linux() -> Result<(), AdminError> {
+    if cfg!(target_os = "linux") {
+        return Ok(());
+    }
+    Err(AdminError::usage("nodes run only on Linux").hint("run this command on the node's machine"))
+}
+
 /// An error whose text contains the advice already.
 pub(crate) trait NodeError {
     fn into_error(self) -> AdminError;

@@ -6,6 +6,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use keymesh_wire::time::{BootTime, Now, WallTime};
 use nix::time::{ClockId, clock_gettime};
 
+#[cfg(target_os = "linux")]
+const BOOT_CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
+/// On macOS, this clock also counts during sleep.
+#[cfg(target_os = "macos")]
+const BOOT_CLOCK: ClockId = ClockId::CLOCK_MONOTONIC;
+
 /// Deliberate error of the wall clock, in milliseconds.
 static OFFSET: AtomicI64 = AtomicI64::new(0);
 
@@ -20,7 +26,7 @@ pub(crate) fn set_offset(milliseconds: i64) {
 /// # Panics
 /// If the kernel has no boot clock, because leases could then not be limited in time.
 pub fn now() -> Now {
-    let boot = clock_gettime(ClockId::CLOCK_BOOTTIME).expect("Linux has a boot clock");
+    let boot = clock_gettime(BOOT_CLOCK).expect("the kernel has a boot clock");
     let boot = boot.tv_sec().unsigned_abs() * 1000 + boot.tv_nsec().unsigned_abs() / 1_000_000;
     Now { wall: wall(), boot: BootTime(boot) }
 }

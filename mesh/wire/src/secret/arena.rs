@@ -11,6 +11,8 @@
 //!
 //! [`super::Secret`] defines the content of a slot, and [`crate::hardening`] sets the core dump limit of the process.
 //! While any `memfd_secret` page exists, the kernel prevents the machine from hibernating, which is intended here.
+//!
+//! macOS only locks the pages. There, the limit of the process is all that keeps them out of a core dump.
 
 use std::alloc::{Layout, handle_alloc_error};
 use std::fmt;
@@ -257,6 +259,7 @@ impl Drop for Slot {
 
 /// Maps pages of a `memfd_secret`. This needs Linux 5.14 or later, and fails if the feature is disabled or the limit on
 /// locked memory is reached.
+#[cfg(target_os = "linux")]
 fn map_secret(bytes: usize) -> io::Result<NonNull<u8>> {
     // SAFETY: the call takes flags but no pointers.
     let fd = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
@@ -282,8 +285,14 @@ fn map_secret(bytes: usize) -> io::Result<NonNull<u8>> {
     Ok(start)
 }
 
+#[cfg(not(target_os = "linux"))]
+fn map_secret(_bytes: usize) -> io::Result<NonNull<u8>> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Makes the kernel provide each page of a new mapping. Some kernels apply the limit on locked memory only then, and end a
 /// process with SIGBUS if it touches the page itself. A system call that writes to the page returns an error instead.
+#[cfg(target_os = "linux")]
 fn touch_pages(start: NonNull<u8>, bytes: usize) -> io::Result<()> {
     const SMALLEST_PAGE: usize = 4096;
     for offset in (0..bytes).step_by(SMALLEST_PAGE) {
@@ -324,6 +333,7 @@ fn map(bytes: usize, flags: libc::c_int, fd: libc::c_int) -> io::Result<NonNull<
     if start == libc::MAP_FAILED {
         return Err(io::Error::last_os_error());
     }
+    #[cfg(target_os = "linux")]
     for advice in [libc::MADV_DONTDUMP, libc::MADV_DONTFORK] {
         // SAFETY: this is advice on our own pages, and neither option changes their content. If it fails, the process
         // still has its other hardening, so the secret can be stored anyway.

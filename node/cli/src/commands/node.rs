@@ -39,7 +39,7 @@ use self::protect::{Method, PassphraseArgs, SecretArgs};
 use crate::commands::node::report::NodeInvite;
 use crate::input::confirm::{Consent, is_asked};
 use crate::input::new_passphrase;
-use crate::node_error::failed;
+use crate::node_error::{ensure_linux, failed};
 use crate::output::Output;
 
 /// Manage nodes.
@@ -250,6 +250,9 @@ fn hint(text: &str) -> Result<String, String> {
 
 /// Runs the subcommand.
 pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
+    if matches!(command, Command::Init { .. } | Command::Join(_)) {
+        ensure_linux()?;
+    }
     match command {
         Command::Init { node, if_new } => directory::init(env, &node, if_new),
         Command::Join(join) => add::join(env, join),

@@ -10,7 +10,7 @@ use keymesh_server::config::Config;
 use serde::Serialize;
 
 use crate::commands::node::protect::PassphraseArgs;
-use crate::node_error::failed;
+use crate::node_error::{ensure_linux, failed};
 use crate::output::Output;
 
 #[derive(Debug, Args)]
@@ -28,6 +28,7 @@ pub(crate) struct Run {
 }
 
 pub fn run(run: &Run) -> Result<Output, AdminError> {
+    ensure_linux()?;
     let config = Config::load(&run.config).map_err(failed)?;
     let report = StoppedNode { stopped: config.name.clone() };
     keymesh_server::runtime::run(config, run.passphrase.passphrase_fd).map_err(failed)?;

@@ -4,11 +4,11 @@
 
 use std::path::Path;
 
-use rustix::fs::{self, FileType, Gid, Mode, OFlags};
+use rustix::fs::{self, FileType, Gid, Mode, OFlags, RawMode};
 
 /// The permissions that directories and objects inherit. The service may not set the bit that passes on the group.
-const OF_DIRECTORIES: u32 = 0o1777;
-const OF_OBJECTS: u32 = 0o444;
+const OF_DIRECTORIES: RawMode = 0o1777;
+const OF_OBJECTS: RawMode = 0o444;
 
 /// Gives an object and the directories above it the group and the permissions of `root`, as far as this user may.
 pub(super) fn share(root: &Path, name: &str) -> rustix::io::Result<()> {

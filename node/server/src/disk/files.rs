@@ -8,8 +8,6 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
-use nix::fcntl::{FallocateFlags, fallocate};
-
 use super::error::DiskError;
 
 /// Makes the file names in a directory durable.
@@ -75,7 +73,10 @@ pub(crate) fn overwrite_and_remove(path: &Path) -> Result<bool, DiskError> {
 }
 
 /// Extends a file and reserves disk space for all of it. Bytes not written read as zeros.
+#[cfg(target_os = "linux")]
 pub(crate) fn reserve(file: &File, from: u64, end: u64) -> io::Result<()> {
+    use nix::fcntl::{FallocateFlags, fallocate};
+
     let too_far = |_| io::Error::from(io::ErrorKind::FileTooLarge);
     let (offset, len) = (i64::try_from(from).map_err(too_far)?, i64::try_from(end - from).map_err(too_far)?);
     match fallocate(file, FallocateFlags::empty(), offset, len) {
@@ -83,4 +84,10 @@ pub(crate) fn reserve(file: &File, from: u64, end: u64) -> io::Result<()> {
         Err(nix::errno::Errno::EOPNOTSUPP) => file.set_len(end),
         result => result.map_err(io::Error::from),
     }
+}
+
+/// Only extends the file. Elsewhere than on Linux, no node runs, and only tests of backups write a data directory.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn reserve(file: &File, _from: u64, end: u64) -> io::Result<()> {
+    file.set_len(end)
 }

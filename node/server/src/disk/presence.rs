@@ -8,8 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, StatxFlags, makedev, statat, statx};
-use rustix::io::Errno;
+use rustix::fs::{AtFlags, CWD, statat};
 
 /// Identifies a file independently of its name: device and inode number.
 pub(crate) type Inode = (u64, u64);
@@ -18,7 +17,11 @@ pub(crate) type Inode = (u64, u64);
 ///
 /// It does not ask for the file's times. Once these were read, Linux gives the next write a new time, and some
 /// filesystems then have to store the inode in each sync.
+#[cfg(target_os = "linux")]
 fn identify(at: BorrowedFd<'_>, path: &Path) -> io::Result<(Inode, u64)> {
+    use rustix::fs::{StatxFlags, makedev, statx};
+    use rustix::io::Errno;
+
     match statx(at, path, AtFlags::EMPTY_PATH, StatxFlags::INO | StatxFlags::SIZE) {
         Ok(file) => Ok(((makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino), file.stx_size)),
         Err(Errno::NOSYS) => {
@@ -27,6 +30,12 @@ fn identify(at: BorrowedFd<'_>, path: &Path) -> io::Result<(Inode, u64)> {
         }
         Err(error) => Err(error.into()),
     }
+}
+
+#[cfg(target_os = "macos")]
+fn identify(at: BorrowedFd<'_>, path: &Path) -> io::Result<(Inode, u64)> {
+    let file = if path.as_os_str().is_empty() { rustix::fs::fstat(at)? } else { statat(at, path, AtFlags::empty())? };
+    Ok(((file.st_dev.cast_unsigned().into(), file.st_ino), file.st_size.cast_unsigned()))
 }
 
 /// Returns the identity of an open file.

@@ -25,7 +25,8 @@ impl Space {
     /// [`DiskError::Io`].
     pub fn of(dir: &Path) -> Result<Self, DiskError> {
         let disk = statvfs(dir).map_err(|error| DiskError::io(dir, "reading the free space")(error.into()))?;
-        let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+        #[allow(clippy::useless_conversion, reason = "the count has 32 bits on macOS")]
+        let bytes = |blocks: libc::fsblkcnt_t| u64::from(blocks).saturating_mul(disk.fragment_size());
         Ok(Self { free: bytes(disk.blocks_available()), total: bytes(disk.blocks()) })
     }
 

@@ -193,6 +193,7 @@ impl Connection {
             Syslog::Tcp(server) => {
                 let stream = dial::name(server).await?;
                 // Messages that the peer's system does not confirm within this time are still stored here.
+                #[cfg(target_os = "linux")]
                 SockRef::from(&stream).set_tcp_user_timeout(Some(MESSAGE_LIFETIME / 2))?;
                 Ok(Self::Tcp(stream))
             }

@@ -11,14 +11,17 @@
 use std::io;
 
 /// Nice value of the core's thread.
+#[cfg(target_os = "linux")]
 const NICE: i32 = 10;
 /// Length of its time slices in nanoseconds: the maximum that Linux accepts.
+#[cfg(target_os = "linux")]
 const TIME_SLICE_NS: u64 = 100_000_000;
 
 /// Lowers the priority of the calling thread, and of no other.
 ///
 /// # Errors
 /// The kernel's error.
+#[cfg(target_os = "linux")]
 #[allow(unsafe_code)] // None of our dependencies supports time slices.
 pub(crate) fn lower_priority() -> io::Result<()> {
     let wanted = libc::sched_attr {
@@ -36,6 +39,11 @@ pub(crate) fn lower_priority() -> io::Result<()> {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn lower_priority() -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

@@ -47,6 +47,7 @@ pub fn run(env: &Env, restore: &Restore) -> Result<Output, AdminError> {
         return Err(AdminError::usage(format!("{} is not empty", init.dir.display()))
             .hint("name a new directory, also after an interruption, because a restored node gets a new key"));
     }
+    crate::node_error::ensure_linux()?;
     if file.is_dir() || file.to_str().is_some_and(Location::is_bucket) {
         return Err(AdminError::usage("all new nodes need the same backup file")
             .hint("create it from your buckets and directories with `keymesh backup merge`"));
