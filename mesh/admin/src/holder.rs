@@ -228,7 +228,7 @@ pub struct HolderReport {
     fingerprint: String,
     /// The fingerprint as a recipient of backups. Cards of earlier versions have none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    for_backups: Option<String>,
+    pub for_backups: Option<String>,
     /// Absent if no key was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     key_belongs_to_it: Option<bool>,

@@ -54,6 +54,7 @@ for key in ann bob cleo; do ssh-keygen -p -P "$PASSPHRASE" -N '' -f $SITE/$key/$
 keymesh-metadata --cloud azure --authority cloud --listen 127.0.0.1:7480 --account $SUBSCRIPTION \
     --region westeurope --zone 1 --instance 02aab8a4-74ef-476e-8182-000000000001 > metadata.log &
 as ann
+for signer in ann bob; do keymesh evidence trust --kind azure --cert cloud/azure-root.pem --as $SITE/$signer/$signer.key; done
 next_is 'with the user data in web.user-data'
 keymesh-agent --config web-1/agent.toml --metadata 127.0.0.1:7480 join web.join --disk web-1/data.img
 next_is 'nothing is urgent'
@@ -365,10 +366,7 @@ fn twelve_commands_lead_to_a_fleet_although_setup_is_killed_after_each_step() {
                 "is a placeholder" => {
                     status_names("keymesh apply");
                     let file = site.read("ann/keymesh-plan/tenant.toml").replace("<SUBSCRIPTION>", SUBSCRIPTION);
-                    write(
-                        &site.path("ann/edited"),
-                        &file.replace(r#"clouds = ["azure"]"#, r#"files = ["../cloud/azure-root.pem"]"#),
-                    );
+                    write(&site.path("ann/edited"), &file);
                     fs::rename(site.path("ann/edited"), site.path("ann/keymesh-plan/tenant.toml")).expect("saved");
                 }
                 "waiting: carry" => {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use keymesh_admin::backup::require;
 use keymesh_admin::error::{AdminError, ErrorKind};
+use keymesh_admin::holder;
 use keymesh_admin::root::{self, accept_provider, drill, holders};
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::holder_exchange::read_card;
@@ -76,10 +77,16 @@ pub(super) fn name_holders(env: &Env, plan: &SavedPlan, consent: Consent) -> Res
     }
     let output = consent
         .apply(env, holders::propose(env, &names.each_ref().map(|name| card_file(name)), HOLDERS_NEEDED, None)?)?;
-    signed(Output {
-        text: format!("signed the recovery holders: any {HOLDERS_NEEDED} of {}", list_words(&names)),
-        ..output
-    })
+    let recipient = holder::show(&card_file(SAFE), || Ok(None)).ok().and_then(|card| card.for_backups);
+    let check = recipient.map(|fingerprint| {
+        format!("\nTell the approvers personally the fingerprint for backups of {SAFE}.holder: {fingerprint}")
+    });
+    let text = format!(
+        "signed the recovery holders: any {HOLDERS_NEEDED} of {}{}",
+        list_words(&names),
+        check.unwrap_or_default()
+    );
+    signed(Output { text, ..output })
 }
 
 pub(super) fn require_backup(env: &Env, consent: Consent) -> Result<Turn, AdminError> {
