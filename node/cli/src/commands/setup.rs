@@ -101,7 +101,7 @@ pub fn run(env: &mut Env, setup: &Setup) -> Result<Output, AdminError> {
             None if signed.is_some() => {
                 Turn::Waits("the nodes do not show the last step yet; if that lasts, repeat this command".to_owned())
             }
-            None => take(env, &plan, setup, &step).map_err(|error| error.hint("to continue, repeat this command"))?,
+            None => take(env, &plan, setup, &step).map_err(with_repetition)?,
         };
         if matches!(turn, Turn::Signed(_)) {
             signed = Some(step.milestone);
@@ -146,6 +146,15 @@ fn take(env: &mut Env, plan: &SavedPlan, setup: &Setup, step: &SetUpStep) -> Res
     }
 }
 
+/// Adds how to continue to the error of a step.
+fn with_repetition(error: AdminError) -> AdminError {
+    let error = match error.kind {
+        ErrorKind::Declined => AdminError::new(error.kind, "this step was not taken"),
+        _ => error,
+    };
+    error.hint("earlier steps remain, and the same command continues")
+}
+
 fn subject(milestone: Milestone) -> &'static str {
     match milestone {
         Milestone::Mesh => "the mesh",
@@ -171,7 +180,7 @@ fn report_end(env: &Env, plan: &SavedPlan, done: &[String]) -> Result<Output, Ad
     let mut text = format!("\n{}\n\nAll steps of the plan are taken.", status.text.trim_end());
     if !secrets.is_empty() {
         text += &format!(
-            "\nWARNING: these secrets are still on this computer: {}. The guide says where each belongs.",
+            "\nWARNING: these secrets are still on this computer: {}. production.md in the manual says where each belongs.",
             secrets.join(" ")
         );
     }

@@ -70,7 +70,7 @@ keymesh setup keymesh-plan --json | grep '"done": \[\]'
 (mkdir elsewhere; cd elsewhere; fails_with 'in the directory where it began' keymesh setup ../keymesh-plan)
 
 fails_with 'wrote to .*bucket-2' keymesh backup merge $BUCKETS/bucket-1 --holder $SITE/stick/spare.holder-key --offline --out merged.backup
-restore() { keymesh backup restore "$@" --holder safe.holder-key --dir r1 --name r1 --zone aws/a --mesh-listen 10.0.0.9:1 --door-listen 10.0.0.9:2; }
+restore() { keymesh backup restore "$@" --holder $SITE/stick/spare.holder-key --dir r1 --name r1 --zone aws/a --mesh-listen 10.0.0.9:1 --door-listen 10.0.0.9:2; }
 fails_with "add --lost $BUCKETS/bucket-2" restore merged.backup
 fails_with 'add --lost all' restore ./20*.backup
 restore merged.backup --lost $BUCKETS/bucket-2

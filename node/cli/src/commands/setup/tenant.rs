@@ -95,8 +95,12 @@ pub(super) fn require_backup(env: &Env, consent: Consent) -> Result<Turn, AdminE
 
 pub(super) fn apply_file(env: &Env, plan: &SavedPlan, consent: Consent) -> Result<Turn, AdminError> {
     let file = plan.tenant_file().expect("only such a plan has this step");
-    let applied = tenant_file::apply(env, &Apply { file, check: false, markdown: false, prune: false, consent });
-    applied.map_or_else(Turn::of_error, signed)
+    let text = format!("signed the changes in {}", file.display());
+    match tenant_file::apply(env, &Apply { file, check: false, markdown: false, prune: false, consent }) {
+        Ok(output) if output.bad => signed(output),
+        Ok(_) => Ok(Turn::Signed(text)),
+        Err(error) => Turn::of_error(error),
+    }
 }
 
 /// Writes the request for the holders, and evaluates their answers once enough are here.
