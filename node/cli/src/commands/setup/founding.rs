@@ -198,10 +198,13 @@ fn create_spare(env: &Env, folder: Option<&Path>) -> Result<String, AdminError> 
 pub(super) fn invite_colleagues(env: &Env, plan: &SavedPlan, step: &SetUpStep) -> Result<Option<Turn>, AdminError> {
     let (admins, has_nodes) =
         (plan.admins(), step.milestone > Milestone::Mesh && *step != SetUpStep::open(Milestone::Nodes));
-    if admins.len() == 1 || !has_nodes || step.milestone > Milestone::Machines || is_invitation_to(env.mesh()?) {
+    if !has_nodes || step.milestone > Milestone::Machines || is_invitation_to(env.mesh()?) {
         return Ok(None);
     }
     invitation::write_for_setup(env, &plan.mesh.answers.name)?;
+    if admins.len() == 1 {
+        return Ok(Some(Turn::Prepared(format!("wrote {INVITATION}, with which a new context finds the mesh"))));
+    }
     Ok(Some(Turn::Prepared(format!(
         "wrote {INVITATION}, which contains no secret. Send it to {}, to run:\n  keymesh join {INVITATION} --as NAME.key\n\
          Tell them the mesh's id separately, for example by telephone: {}",
