@@ -156,6 +156,7 @@ fn a_lost_mesh_is_restored_as_written() {
             quickstart(),
             leased_disk.to_owned(),
             case("Prepare").join("\n"),
+            "[ -s ann-context/context.rules ]; for file in context.*; do [ -e ann-context/$file ]; done".to_owned(),
             nightly_backup(),
             "back_up; sleep 1; back_up; [ $(ls backups | wc -l) = 2 ]".to_owned(),
             continuous_backup(),

@@ -15,6 +15,7 @@ pub mod committee;
 pub mod confirmation;
 pub mod connect;
 pub mod context;
+pub mod context_copy;
 pub(crate) mod crossed_proposals;
 pub(crate) mod custodian_quorum;
 pub mod denial_journal;

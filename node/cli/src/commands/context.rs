@@ -11,7 +11,7 @@ use keymesh_admin::error::AdminError;
 use keymesh_admin::session::context::ContextNode;
 use keymesh_admin::session::env::{Door, DoorFlag, Env};
 use keymesh_admin::session::saved::{absolute, context_text, forget_voters, kept_context_note, remember_card};
-use keymesh_admin::session::{connect, signer, tenant_lookup};
+use keymesh_admin::session::{connect, context_copy, signer, tenant_lookup};
 use keymesh_admin::text::Render;
 use keymesh_admin::text::format::{path_text, to_json};
 use keymesh_admin::text::table::Table;
@@ -49,6 +49,18 @@ no rights; those come from the operators who founded the mesh or added the user.
         /// Write the invitation to FILE
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
+    },
+    /// Copy the context with all its files, for a restore or another computer
+    #[command(after_help = "\
+Example:
+  keymesh context copy /mnt/safe/ann
+
+The copy has the denials and rules that you signed, the histories that you confirmed, and saved audit logs. It has no key file.
+Use it with --context /mnt/safe/ann/context.toml, or put its files into ~/.config/keymesh.")]
+    Copy {
+        /// Write the files to this new directory
+        #[arg(value_name = "DIR")]
+        to: PathBuf,
     },
     /// Show the context and the path of its file
     #[command(after_help = "Example:\n  keymesh context show")]
@@ -112,6 +124,7 @@ pub fn run(env: &mut Env, command: Command) -> Result<Output, AdminError> {
             Ok(output)
         }
         Command::Invite { out } => invitation::write(env, &out, None),
+        Command::Copy { to } => Ok(Output::summary(&context_copy::copy(env, &to)?)),
         Command::Show => Ok(Output::of(&ContextReport::of(env, Vec::new()), Detail::Summary)),
     }
 }

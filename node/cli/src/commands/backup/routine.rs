@@ -8,6 +8,7 @@ use keymesh_admin::backup::create::{self, NewBackup};
 use keymesh_admin::backup::verify::verify;
 use keymesh_admin::error::AdminError;
 use keymesh_admin::report::backup::BackupReport;
+use keymesh_admin::session::context_copy::holders_folder;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::session::snapshot::Source;
 use keymesh_admin::text::Render;
@@ -41,8 +42,7 @@ impl Routine {
 }
 
 pub fn run(env: &Env, routine: &Routine) -> Result<Output, AdminError> {
-    // Each mesh has its own holders, although a context can change its mesh.
-    let folder = env.context_path()?.with_file_name(format!("holders-{}", env.mesh()?.short()));
+    let folder = holders_folder(env.context_path()?, env.mesh()?);
     let mut steps = Steps::default();
     let mut cards = if routine.to.is_empty() { cards_in(&folder)? } else { routine.to.clone() };
     if cards.is_empty() {
