@@ -249,7 +249,7 @@ const ADMIN: &[&[&str]] = &[
     &["key"],
     &["client", "disk", "namespace", "root"],
     &["node", "person"],
-    &["admins", "backup", "proposal"],
+    &["admins", "backup", "proposal", "stolen_node"],
     &["inbox", "lift_by_name", "status"],
     &["machine"],
     &["tenant_file"],

@@ -82,6 +82,8 @@ pub mod setup;
 #[doc(hidden)]
 pub mod status;
 #[doc(hidden)]
+pub mod stolen_node;
+#[doc(hidden)]
 pub mod tenant;
 #[doc(hidden)]
 pub mod tenant_file;

@@ -2,6 +2,7 @@
 //!
 //! The list of expected nodes and documents comes from the mesh's signed document.
 
+mod accepted;
 mod losses;
 mod next_step;
 mod waiting;
@@ -13,13 +14,13 @@ use std::time::Duration;
 use keymesh_advisor::conditions::list::{
     CUSTODIAN_WITHOUT_BACKUP, LOCKED_OUT, LOST_REDUNDANCY, RETIRED, UNFORMATTED_DISKS, UNNAMED_BACKUP, WAITING_DISKS,
 };
-use keymesh_advisor::conditions::{self, Finding, Releases, Severity, Survey, rules};
+use keymesh_advisor::conditions::{self, Finding, Releases, Severity, Subject, Survey, rules};
 use keymesh_advisor::names::of_all_nodes;
+use keymesh_advisor::open_work::{OpenWork, Outside};
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_advisor::proposal::list::Proposal;
-use keymesh_advisor::situation::losses::Row;
-use keymesh_advisor::situation::{Situation, Surroundings};
-use keymesh_entries::excerpts::summary::{DrillEntry, Summary, SummaryQuery, UnconfirmedRevocation};
+use keymesh_advisor::situation::{Situation, Surroundings, earlier};
+use keymesh_entries::excerpts::summary::{DrillEntry, FromHistory, Summary, SummaryQuery, UnconfirmedRevocation};
 use keymesh_mesh::state::Document;
 use keymesh_wire::api::Status;
 use keymesh_wire::body::Body;
@@ -27,7 +28,8 @@ use keymesh_wire::ids::{DocumentId, NodeId, TenantId};
 use keymesh_wire::rfc3339;
 use serde::Serialize;
 
-use self::losses::Losses;
+use self::accepted::Accepted;
+use self::losses::{DocumentRows, Losses};
 use self::next_step::{Progress, TenantProgress, first_tenant, is_restoring, next_step};
 use self::waiting::Waiting;
 use crate::approval;
@@ -65,6 +67,9 @@ pub struct StatusReport {
     pub mesh: MeshStatus,
     waiting: Waiting,
     losses: Losses,
+    /// The work that is left after removals, without dismissed items.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    open_work: Vec<TenantWork>,
     /// The most urgent thing to do, if there is any.
     next: Option<String>,
     /// True if the user asked for a check, and the mesh fails it.
@@ -75,10 +80,17 @@ pub struct StatusReport {
     only_removed: Option<String>,
     /// The table of losses of each document that was read.
     #[serde(skip)]
-    rows: Vec<(DocumentId, Vec<Row>)>,
+    rows: Vec<DocumentRows>,
     /// The nodes of each tenant that was read.
     #[serde(skip)]
     placed: BTreeMap<TenantId, BTreeSet<NodeId>>,
+}
+
+#[derive(Debug, Serialize)]
+struct TenantWork {
+    tenant: TenantId,
+    #[serde(flatten)]
+    item: OpenWork,
 }
 
 /// What a script requires of the mesh.
@@ -142,7 +154,7 @@ pub fn read(env: &Env, required: Option<Requirement>) -> Result<StatusReport, Ad
     Ok(examine(env, required, &in_doubt)?.0)
 }
 
-/// Like [`read`], after this computer has forgotten the redundancy and the continuous backups that the mesh no longer has. The
+/// Like [`read`], after this computer has accepted the redundancy and the continuous backups that the mesh has lost. The
 /// report's notes name the warnings that have ended.
 pub fn accept_losses(env: &Env) -> Result<StatusReport, AdminError> {
     let before = read(env, None)?;
@@ -151,7 +163,9 @@ pub fn accept_losses(env: &Env) -> Result<StatusReport, AdminError> {
         let what = format!("{} does not answer, so a loss may be unplanned", printable(&silent.name));
         return Err(AdminError::usage(what).hint("start or remove that node first, as `keymesh status` advises"));
     }
-    losses::forget_lost(env, &before.rows)?;
+    let mut accepted = Accepted::read(env);
+    before.rows.iter().for_each(|rows| rows.accept(&mut accepted));
+    accepted.save(env)?;
     for (tenant, placed) in &before.placed {
         forget_former_writers(env, (*tenant).into(), placed, &before.mesh.nodes)?;
     }
@@ -162,6 +176,28 @@ pub fn accept_losses(env: &Env) -> Result<StatusReport, AdminError> {
     };
     let ended = before.mesh.conditions.iter().filter(has_ended);
     after.mesh.notes.extend(ended.map(|old| format!("accepted on this computer: {}: {}", old.subject, old.what)));
+    Ok(after)
+}
+
+/// Like [`read`], after this computer has dismissed open work. Each label is that of one item, or the name of a person or node.
+pub fn dismiss(env: &Env, labels: &[String]) -> Result<StatusReport, AdminError> {
+    let (open, mut accepted, mut notes) = (read(env, None)?.open_work, Accepted::read(env), BTreeSet::new());
+    for label in labels {
+        let is_meant = |TenantWork { item, .. }: &&TenantWork| item.name == *label || item.label() == *label;
+        if !open.iter().any(|work| is_meant(&work)) {
+            let known = BTreeSet::from_iter(open.iter().map(|work| work.item.label()));
+            let known = if known.is_empty() { "none".to_owned() } else { list_words(&Vec::from_iter(known)) };
+            return Err(AdminError::not_found("open work", label, "the tenants that this key could read")
+                .hint(printable(&format!("open items: {known}"))));
+        }
+        for TenantWork { tenant, item } in open.iter().filter(is_meant) {
+            accepted.of((*tenant).into()).dismiss(item);
+            notes.insert(printable(&format!("dismissed on this computer: {}", item.work.problem(&item.name))));
+        }
+    }
+    accepted.save(env)?;
+    let mut after = read(env, None)?;
+    after.mesh.notes.extend(notes);
     Ok(after)
 }
 
@@ -177,7 +213,11 @@ fn examine(
     let denials = SignedDenials::read(env);
     let retired = retired_tenants::among(nodes.iter().map(NodeReport::status));
     let in_use = documents.iter().filter(|held| !retired.contains(&held.document.into()));
-    let tenants = Tenants::read(env, in_use, |part| CheckedTenant::read(env, part, (&nodes, &around), &denials));
+    let mut seen = reports::observations(&nodes);
+    let mut outside = held.map(|held| Outside::of(&held.document)).unwrap_or_default();
+    outside.recipients.extend(seen.backups.values().flatten().flat_map(|backup| backup.recipients.iter().flatten()));
+    let tenants =
+        Tenants::read(env, in_use, |part| CheckedTenant::read(env, part, (&nodes, &around, &outside), &denials));
     let mut places = places(env, held, &documents)?;
     let read = tenants.read.iter().map(|read| read.state.id()).collect();
     let mut survey = survey(env, held, &nodes, &documents, &tenants, &around);
@@ -206,16 +246,19 @@ fn examine(
             .iter()
             .filter_map(|read| conditions::of_backups(&*read.state, &around, writers.get(&read.state.id().into())?)),
     );
-    let mut seen = reports::observations(&nodes);
     let (is_half_silent, mut in_doubt) = (2 * seen.doubtful.len() >= nodes.len(), BTreeSet::new());
     seen.doubtful = &reports::silent_but_connected(&nodes) - awaited;
     let observed = |read: &CheckedTenant| read.situation.clone().observing(&seen);
-    let of_mesh =
-        held.map(|held| (held.document.id(), Situation::of_mesh(held.mesh(), &around).observing(&seen).rows()));
+    let of_mesh = held.map(|held| {
+        let (situation, survived) = (Situation::of_mesh(held.mesh(), &around), earlier::survived(&held.document));
+        DocumentRows::new((held.document.id(), Subject::Mesh), &situation, &seen, survived)
+    });
     let in_use = tenants.read.iter().filter(|read| read.findings.iter().all(|one| one.condition.code != RETIRED));
-    let of_tenants = in_use.map(|read| (read.state.id().into(), observed(read).rows()));
+    let of_tenants = in_use.map(|CheckedTenant { state, situation, history, .. }| {
+        DocumentRows::new((state.id().into(), Subject::Tenant(state.id())), situation, &seen, history.survived.clone())
+    });
     let rows: Vec<_> = of_mesh.into_iter().chain(of_tenants).collect();
-    found.extend(losses::compare_with_earlier(env, &rows));
+    let open_work = add_history(env, &rows, &tenants.read, &mut found);
     let losses = Losses::new(&rows, places.tenants.len().saturating_sub(tenants.read.len() + retired.len()));
     let conditions = reports::reports(&nodes, &places, &read, &found);
     let mut releases = reports::releases(&nodes, &places, &read, &found);
@@ -263,7 +306,35 @@ fn examine(
     };
     let placed =
         tenants.read.iter().map(|read| (read.state.id(), read.state.nodes().keys().copied().collect())).collect();
-    Ok((StatusReport { mesh: report, waiting, losses, next, has_failed, only_removed, rows, placed }, in_doubt))
+    Ok((
+        StatusReport { mesh: report, waiting, losses, next, open_work, has_failed, only_removed, rows, placed },
+        in_doubt,
+    ))
+}
+
+/// Adds the lost redundancy and the open work to `found`, unless the user has accepted them. Returns that work.
+fn add_history(
+    env: &Env,
+    rows: &[DocumentRows],
+    tenants: &[CheckedTenant],
+    found: &mut Vec<Finding>,
+) -> Vec<TenantWork> {
+    let before = Accepted::read(env);
+    let mut accepted = before.clone();
+    found.extend(rows.iter().filter_map(|rows| rows.compare(&mut accepted)));
+    if accepted != before {
+        // A context may be read-only.
+        let _ = accepted.save(env);
+    }
+    let mut open = Vec::new();
+    for CheckedTenant { state, history, .. } in tenants {
+        let (tenant, known) = (state.id(), accepted.of(state.id().into()));
+        for item in history.open_work.iter().filter(|item| !known.is_dismissed(item)) {
+            found.extend(item.finding(Subject::Tenant(tenant), state.name()));
+            open.push(TenantWork { tenant, item: item.clone() });
+        }
+    }
+    open
 }
 
 /// Says whether machines get their keys, also for new disks.
@@ -405,6 +476,7 @@ struct CheckedTenant {
     state: Arc<PartialState>,
     summary: Summary,
     situation: Situation,
+    history: FromHistory,
     /// The number of proposals that lack endorsements, but should get none.
     outdated: usize,
     findings: Vec<Finding>,
@@ -419,15 +491,16 @@ impl CheckedTenant {
     fn read(
         env: &Env,
         mut part: PartialTenant,
-        (nodes, around): (&[NodeReport], &Surroundings),
+        (nodes, around, outside): (&[NodeReport], &Surroundings, &Outside),
         denials: &SignedDenials,
     ) -> Result<Self, AdminError> {
         let state = part.tenant().to_shared();
         // Other lines name the nodes that do not answer.
         let waiting = approval::is_required(&*state).then(|| approval::reported(env, &part).ok()).flatten();
         let around = reports::in_tenant(around, nodes, state.id());
-        let mut summary =
-            part.summary(&SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets().with_situation())?;
+        let query = SummaryQuery::new(&around, waiting.unwrap_or_default()).with_fleets().with_situation();
+        let mut summary = part.summary(&query.with_history(outside.clone()))?;
+        let history = summary.history.take().ok_or_else(excerpts::insufficient)?;
         let mut findings = summary.findings(state.id()).ok_or_else(excerpts::insufficient)?;
         let situation = summary.situation.take().ok_or_else(excerpts::insufficient)?;
         let outdated = match part.whole_document() {
@@ -452,6 +525,7 @@ impl CheckedTenant {
             state,
             summary,
             situation,
+            history,
             outdated,
             findings,
         })

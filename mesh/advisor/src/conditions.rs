@@ -162,11 +162,18 @@ pub struct Finding {
     /// Who or what is affected; may be empty.
     pub details: String,
     next: Option<Step>,
+    /// Replaces the condition's remedy.
+    remedy: Option<String>,
 }
 
 impl Finding {
     pub fn new(condition: &'static Condition, subject: Subject, details: String) -> Self {
-        Self { condition, subject, details, next: None }
+        Self { condition, subject, details, next: None, remedy: None }
+    }
+
+    #[must_use]
+    pub(crate) fn with_remedy(self, remedy: String) -> Self {
+        Self { remedy: Some(remedy), ..self }
     }
 
     /// Adds the next step in the tenant's situation, if the condition is about custodians.
@@ -178,7 +185,8 @@ impl Finding {
     /// Returns what to do about it in the tenant with this name.
     pub fn remedy(&self, tenant: &str) -> String {
         let step = |next: &Step| next.words(&format!(" --tenant {}", shell_word(tenant)));
-        self.next.as_ref().map_or_else(|| self.condition.remedy_for(tenant), step)
+        let own = self.remedy.clone().or_else(|| self.next.as_ref().map(step));
+        own.unwrap_or_else(|| self.condition.remedy_for(tenant))
     }
 
     /// Returns the finding of the row with this code in a tenant.

@@ -14,6 +14,7 @@
 //! | Who can get a key? | [`access`] |
 //! | Who would have got a key in the past? | [`history`] |
 //! | Did a recorded request end with a key? | [`requests`] |
+//! | What is left to do after a person or node was removed? | [`open_work`] |
 //! | Whose audit logs are missing? | [`former_nodes`] |
 //! | Which machines wait for a decision about a disk? | [`disk_requests`] |
 //! | Who can enrol in a fleet, and what prevents that? | [`fleets`] |
@@ -27,6 +28,7 @@ pub mod access;
 mod access_changes;
 pub mod assessment;
 pub mod conditions;
+mod decisions;
 pub mod disk_requests;
 pub mod effects;
 pub mod expiry;
@@ -36,6 +38,7 @@ pub mod history;
 pub mod materialise;
 pub mod names;
 pub mod natural_order;
+pub mod open_work;
 pub mod outlook;
 pub mod partial_state;
 pub mod paths;

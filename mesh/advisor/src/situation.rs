@@ -11,11 +11,13 @@
 //! | What would a decision stop, and what has to come first? | [`Stop::by`] | `stop` |
 //! | What should admins do next? | [`Situation::next`] | `next` |
 //! | Which losses of people, nodes and backups does it survive? | [`Situation::rows`] | [`losses`] |
+//! | Which of these did it once survive? | | [`earlier`] |
 //! | Who could open a root? | | [`parties`] |
 //! | Why does a node do nothing? | [`Hindrance`] | `surroundings` |
 
 mod backups;
 mod committee;
+pub mod earlier;
 mod events;
 mod facts;
 pub mod losses;

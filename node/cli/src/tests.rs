@@ -255,6 +255,8 @@ fn documented_commands_are_accepted() {
         "status --all",
         "status --check",
         "status --check=warnings",
+        "status --dismiss eve/review --dismiss n3",
+        "context copy /mnt/safe/ann",
         "audit --instance aws:1:i-0 --tenant acme",
         "audit save n5 --tenant acme",
         "audit verify --dir n1",

@@ -159,7 +159,7 @@ impl Door<'_> {
                 let reader = reader::Reader::new(view, caller, id.into())?;
                 reader.ensure_document()?;
                 match excerpt {
-                    Excerpt::Summary(query) => json(Summary::of(reader.state(), query)?),
+                    Excerpt::Summary(query) => json(Summary::of(reader.state(), query.past(held()?), query)?),
                     Excerpt::Presence(query) => json(Presence::of(held()?, &reader.principal, query)?),
                     Excerpt::Inbox => json(InboxExcerpt::limited(held()?)?),
                     Excerpt::Policies => json(PolicyExcerpt::of(held()?)),

@@ -30,6 +30,8 @@ use keymesh_advisor::situation::{Goal, Operation, Situation, Stop, Surroundings}
 /// Time that the command waits until removed nodes have lost their votes.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
 
+const IF_STOLEN: &str = "if a node was stolen, and this may stop until it is replaced, run `keymesh revoke NODE`";
+
 /// What `keymesh node remove` adds to the JSON of its statement.
 #[derive(Debug, Serialize)]
 struct RemovedNode {
@@ -48,7 +50,6 @@ struct RemovedNodes {
 /// Proposes or endorses the removal of these nodes.
 pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
     let mut changes = ChangeSet::on_mesh(env)?;
-    let me = changes.signer.principal();
     let names = list_words(&cards.iter().map(|card| card.name.clone()).collect::<Vec<_>>());
     let is_member = |node: &NodeId| changes.held.mesh().nodes.contains_key(node);
     let gone: BTreeSet<NodeId> = cards.iter().map(|card| card.node).filter(is_member).collect();
@@ -58,16 +59,10 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
         impact.push(format!("remove {names}"));
         warn_of_missing_ciphertexts(env, &gone);
     }
-    let seated = changes.held.document.seated_nodes();
     let mut removed = Vec::new();
     let (mut shares, mut unread) = (Vec::new(), Vec::new());
     for card in &cards {
-        match seated.iter().find(|seated| seated.card.node == card.node) {
-            // Its vote ends once more than half of the operators agree.
-            Some(seated) if !seated.removed_by.contains(&me) => drop(changes.add(env, &Body::Endorse(seated.removal))?),
-            Some(_) => {}
-            None => drop(changes.add(env, &Body::RemoveNode(card.node))?),
-        }
+        sign(env, &mut changes, card.node)?;
         let (held, unknown) = shares_at(env, &tenants, card, &cards);
         removed.push(RemovedNode { node: card.node, name: card.name.clone(), shares: held.len() });
         shares.extend(held);
@@ -100,6 +95,17 @@ pub fn remove(env: &Env, cards: Vec<NodeCard>) -> Result<Plan, AdminError> {
             _ => outcome.facts(RemovedNodes { removed }),
         })
     }))
+}
+
+/// Adds the signer's part of a removal, without any check. Returns the removal.
+pub(crate) fn sign(env: &Env, changes: &mut ChangeSet, node: NodeId) -> Result<StatementId, AdminError> {
+    let seated = changes.held.document.seated_nodes().into_iter().find(|seated| seated.card.node == node);
+    let Some(seated) = seated else { return changes.add(env, &Body::RemoveNode(node)) };
+    // Its vote ends once more than half of the operators agree.
+    if !seated.removed_by.contains(&changes.signer.principal()) {
+        changes.add(env, &Body::Endorse(seated.removal))?;
+    }
+    Ok(seated.removal)
 }
 
 /// Gives an approver the refusals and warnings of [`remove`] for these proposals. The nodes may have become necessary since they
@@ -148,7 +154,8 @@ fn ensure_others_can_decide(
     let before = Situation::of_mesh(state, &around);
     if before.after(&removals).new_shortfall(&before, Operation::RightsChange).is_some() {
         return Err(AdminError::usage("too few of the other nodes that vote on changes of the mesh answer")
-            .hint("start them, or remove those first; see `keymesh mesh voters`"));
+            .hint("start them, or remove those first; see `keymesh mesh voters`")
+            .hint(IF_STOLEN));
     }
     // The command reports tenants that it cannot read.
     for (name, read) in tenants.iter().filter_map(|(name, read)| Some((name, read.as_ref().ok()?))) {
@@ -160,7 +167,7 @@ fn ensure_others_can_decide(
         if let Some(stop) = Stop::by(&before, &removals, operations) {
             return Err(AdminError::usage(format!("too few {} of tenant {name} would be left", stop.nodes()))
                 .hint(stop.remedy(&option))
-                .hint(format!("if a node was stolen, and releases may stop until its share is replaced, first run: keymesh tenant displace NODE --force{option}")));
+                .hint(IF_STOLEN));
         }
     }
     Ok(())

@@ -6,9 +6,8 @@
 //! takes longer, and a person with rights could learn the new ones.
 
 mod ending;
-mod exposed_volumes;
 mod known_versions;
-mod next_steps;
+pub(crate) mod next_steps;
 pub mod outcome;
 
 use std::collections::BTreeMap;
@@ -27,7 +26,7 @@ use crate::key::rotate::{self, RotationReport, Which};
 use crate::plan::{Draft, Plan, PlannedChange};
 use crate::report::pending::Gap;
 use crate::session::change_set::{ChangeSet, name_of};
-use crate::session::connect::NodeSelection;
+use crate::session::connect::{self, NodeSelection};
 use crate::session::env::Env;
 use crate::session::lost_redundancy;
 use crate::session::places::{Place, Places};
@@ -133,13 +132,18 @@ fn end(env: &Env, signed: Vec<SignedPlace>, subject: &Subject) -> Vec<PlaceOutco
             let read = outcome.known_versions.iter().filter(|known| known.is_for_services);
             outcome.service_keys =
                 read.filter(|known| now.remove(&known.key).is_some()).map(|known| known.path.clone()).collect();
+            let (id, mut work) = (tenant.tenant.to_string(), next_steps::open_work(&changes.held.document, subject));
             if !now.is_empty() {
                 let which = Which { newest: Some(now), ..Which::default() };
                 match rotate::rotate(env, changes, &which, None) {
                     Ok(rotated) => outcome.keys = Some(rotated),
                     Err(error) => outcome.error = Some(format!("the keys were not rotated: {error}")),
                 }
+                if let Ok(after) = connect::tenant_document(env, Some(&id), NodeSelection::All) {
+                    work = next_steps::open_work(&after.held.document, subject);
+                }
             }
+            outcome.next.splice(..0, work);
         }
         outcomes.push(outcome);
     }

@@ -70,13 +70,7 @@ pub(crate) fn ensure_endorsable(env: &Env, document: &Document, proposal: &State
     let body = document.graph().get(proposal).and_then(|statement| statement.body());
     let (Some(Body::DisplaceNode(node)), Some(tenant)) = (body, document.tenant()) else { return Ok(()) };
     let names = principal_names(env, tenant);
-    ensure_releases_continue(
-        env,
-        tenant,
-        &names,
-        node,
-        &format!("run `keymesh tenant displace {} --force`", names.name(node)),
-    )
+    ensure_releases_continue(env, tenant, &names, node, &format!("run `keymesh revoke {}`", names.name(node)))
 }
 
 /// Returns an error if keys are released now, but not without this node. `to_force` is the advice for forcing it.

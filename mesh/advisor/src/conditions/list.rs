@@ -35,6 +35,8 @@ pub const LOCKED_OUT: &str = "locked-out-machines";
 pub const RETIRED: &str = "retired-tenant";
 pub const NO_ROOT: &str = "no-root";
 pub const LOST_REDUNDANCY: &str = "lost-redundancy";
+pub const OPEN_WORK: &str = "open-work";
+pub(crate) const OPEN_REVIEW: &str = "open-review";
 pub const WAITING_DISKS: &str = "waiting-disks";
 pub const UNNAMED_BACKUP: &str = "unnamed-backup";
 pub const UNFORMATTED_DISKS: &str = "unformatted-disks";
@@ -231,6 +233,9 @@ pub static CONDITIONS: &[Condition] = &[
         .says("a revocation is not effective everywhere yet")
         .remedy("start the missing nodes; until then, see `keymesh revocation status --tenant TENANT`")
         .after(60),
+    Condition::new(OPEN_WORK, Warning, Check::Survey(|_| Vec::new()))
+        .says("work is left after a removal")
+        .remedy("run the commands that `keymesh status` names for each item; authority.md lists the items"),
     Condition::new("dishonest-custodian", Warning, Check::Tenant(tenant::dishonest_custodians))
         .says("a custodian sent false data, or two machines use its identity")
         .remedy("find out who runs it, and replace it as `keymesh root status --tenant TENANT` says"),
@@ -452,6 +457,9 @@ pub static CONDITIONS: &[Condition] = &[
     Condition::new(RETIRED, Info, Check::Tenant(tenant::retired))
         .says("it is retired, has no keys, and needs no node")
         .remedy("if you need its audit records, save them before its nodes are removed: `keymesh audit --format jsonl --tenant TENANT`"),
+    Condition::new(OPEN_REVIEW, Info, Check::Survey(|_| Vec::new()))
+        .says("a check is left after a removal")
+        .remedy("check what `keymesh status` names, and then run `keymesh status --dismiss ITEM`"),
     Condition::new(NO_ROOT, Info, Check::Tenant(tenant::no_root))
         .says("it has no root key yet, and so no keys")
         .remedy("`keymesh root create --tenant TENANT`; `keymesh root status --tenant TENANT` shows the progress"),

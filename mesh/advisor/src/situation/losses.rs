@@ -99,18 +99,19 @@ pub(super) type Finding = (Survives, String);
 impl Situation {
     /// Returns the rows that apply to this document.
     pub fn rows(&self) -> Vec<Row> {
-        let row = |loss| {
-            let (survives, reason) = match loss {
-                Loss::Operator | Loss::Admin => (loss == self.signers.role).then(|| self.signers.without_one()),
-                Loss::Holder => self.without_holder(),
-                Loss::Node => self.without_node(),
-                Loss::Provider => self.without_provider(),
-                Loss::Destination => Some(self.without_destination()),
-                Loss::Recipient => Some(self.without_recipient()),
-            }?;
-            Some(Row { loss, survives, subject: Some(self.subject.clone()), reason })
-        };
-        Loss::ALL.into_iter().filter_map(row).collect()
+        Loss::ALL.into_iter().filter_map(|loss| self.row(loss)).collect()
+    }
+
+    pub(super) fn row(&self, loss: Loss) -> Option<Row> {
+        let (survives, reason) = match loss {
+            Loss::Operator | Loss::Admin => (loss == self.signers.role).then(|| self.signers.without_one()),
+            Loss::Holder => self.without_holder(),
+            Loss::Node => self.without_node(),
+            Loss::Provider => self.without_provider(),
+            Loss::Destination => Some(self.without_destination()),
+            Loss::Recipient => Some(self.without_recipient()),
+        }?;
+        Some(Row { loss, survives, subject: Some(self.subject.clone()), reason })
     }
 
     /// Returns the rows that are worse once all these decisions are in effect.

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::conditions::{self, CONDITIONS, Check, Condition, Finding};
 use keymesh_advisor::fleets::FleetStatus;
+use keymesh_advisor::open_work::{OpenWork, Outside, Past};
 use keymesh_advisor::proposal::list::Tally;
+use keymesh_advisor::situation::earlier::Survived;
 use keymesh_advisor::situation::{Hindrance, Situation, Surroundings};
 use keymesh_mesh::state::tenant::{Denial, Root};
 use keymesh_mesh::state::{Document, TenantState};
@@ -44,6 +46,9 @@ pub struct SummaryQuery {
     fleets: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     situation: bool,
+    /// Asks for what follows from the history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outside: Option<Outside>,
 }
 
 /// Everything in a tenant that needs attention.
@@ -67,6 +72,16 @@ pub struct Summary {
     /// Absent unless it was requested, and from nodes of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub situation: Option<Situation>,
+    /// Absent in the same cases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<FromHistory>,
+}
+
+/// The part of a summary that needs the tenant's statements.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FromHistory {
+    pub survived: Survived,
+    pub open_work: Vec<OpenWork>,
 }
 
 /// A revocation that too few custodians have stored.
@@ -121,6 +136,7 @@ impl SummaryQuery {
             waiting,
             fleets: false,
             situation: false,
+            outside: None,
         }
     }
 
@@ -134,6 +150,17 @@ impl SummaryQuery {
     #[must_use]
     pub fn with_situation(self) -> Self {
         Self { situation: true, ..self }
+    }
+
+    /// Also asks for the losses that the tenant once survived, and for its open work.
+    #[must_use]
+    pub fn with_history(self, outside: Outside) -> Self {
+        Self { outside: Some(outside), ..self }
+    }
+
+    /// Reads the statements that the summary needs, if it needs any.
+    pub fn past(&self, document: &Document) -> Option<Past> {
+        self.outside.clone().map(|outside| Past::of(document, outside))
     }
 
     pub fn for_fleets(now: WallTime) -> Self {
@@ -154,6 +181,7 @@ impl SummaryQuery {
             waiting: _,
             fleets: _,
             situation: _,
+            outside: _,
         } = self.clone();
         Surroundings {
             now,
@@ -171,11 +199,11 @@ impl SummaryQuery {
 }
 
 impl Summary {
-    /// Returns the summary of a tenant. With maximum ages or a replaced root, this reads all keys.
+    /// Returns the summary of a tenant. `past` is that of [`SummaryQuery::past`]. This can read all keys.
     ///
     /// # Errors
     /// [`Code::TooLarge`] if pending revocations are only in a node's archive.
-    pub fn of(tenant: &TenantState, query: &SummaryQuery) -> Result<Self, WireError> {
+    pub fn of(tenant: &TenantState, past: Option<Past>, query: &SummaryQuery) -> Result<Self, WireError> {
         if tenant.pending_retired_denials().0 > 0 {
             return Err(needs_document("archived revocations are pending"));
         }
@@ -206,6 +234,7 @@ impl Summary {
             agreed: proposals.entries().len() - proposals.lacking().count(),
             fleets: if query.fleets { FleetStatus::all(tenant, query.now) } else { Vec::new() },
             situation: query.situation.then(|| Situation::of_tenant(tenant, &around)),
+            history: past.map(|past| FromHistory { open_work: past.open_work(tenant), survived: past.survived }),
         })
     }
 

@@ -73,7 +73,7 @@ It shows the proposals of the mesh and of all your tenants, and the machines of 
     Why(everyday::why::Why),
     /// Show which machine got which key
     Who(everyday::who::Who),
-    /// End the access of a machine or person
+    /// End the access of a machine, person or stolen node
     Revoke(everyday::revoke::Revoke),
     /// Undo a revocation or suspension, or the destruction of a key
     Lift(everyday::lift::Lift),

@@ -16,6 +16,7 @@ Examples:
   keymesh status --all --json
   keymesh status --check            # exit status 1 unless machines get their keys
   keymesh status --check=warnings   # also if there is a warning
+  keymesh status --dismiss eve      # eve left on good terms, so her keys need no rotation
 
 A terminal shows a summary; files and pipes get the details, too. With more than 12 nodes, the output shows zones instead,
 and lists only the nodes that need attention.
@@ -31,6 +32,9 @@ pub(crate) struct Show {
     /// Stop this computer's warnings about redundancy and backups that you gave up on purpose, for all tenants; later losses still warn
     #[arg(long, conflicts_with = "check")]
     accept_losses: bool,
+    /// Stop listing an item of open work on this computer, or all items of a person or node; repeatable
+    #[arg(long, value_name = "NAME[/TOPIC]", conflicts_with_all = ["check", "accept_losses"])]
+    dismiss: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -58,7 +62,13 @@ pub fn run(env: &Env, show: &Show) -> Result<Output, AdminError> {
         Check::Keys => Requirement::Keys,
         Check::Warnings => Requirement::NoWarnings,
     });
-    let report = if show.accept_losses { status::accept_losses(env)? } else { status::read(env, required)? };
+    let report = if show.accept_losses {
+        status::accept_losses(env)?
+    } else if show.dismiss.is_empty() {
+        status::read(env, required)?
+    } else {
+        status::dismiss(env, &show.dismiss)?
+    };
     Ok(Output::summary_unless(&report, show.all))
 }
 

@@ -47,6 +47,7 @@ const WITHOUT_CONTEXT: &[&str] = &[
 const WITHOUT_TENANT: &[&str] = &[
     "--accept-losses",
     "--all-tenants",
+    "--dismiss",
     "--mesh",
     "backup",
     "context",

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use keymesh_advisor::disk_requests::{self, Requests};
 use keymesh_advisor::former_nodes::{self, MissingLog};
 use keymesh_advisor::names::Names;
+use keymesh_advisor::open_work::{Outside, Past};
 use keymesh_advisor::proposal::GatheredDetails;
 use keymesh_entries::changes::{self, Change};
 use keymesh_entries::document::{decisions, stage, statements};
@@ -45,6 +46,8 @@ pub enum DocumentQuery {
     Disks(BTreeMap<NodeId, DiskRequests>, WallTime, oneshot::Sender<Requests>),
     /// The former nodes that could release keys in this period.
     FormerNodes(Names, (WallTime, Option<WallTime>), oneshot::Sender<Vec<MissingLog>>),
+    /// The people and nodes that have left, and the losses that the tenant once survived.
+    Past(Outside, oneshot::Sender<Past>),
     /// The authors of the policies, and the keys that these name.
     Policies(oneshot::Sender<PolicyExcerpt>),
     /// The number of this author's statements that the document lacks.
@@ -79,6 +82,7 @@ impl DocumentQuery {
                 let Some(tenant) = document.tenant() else { return };
                 drop(to.send(former_nodes::without_log(document, tenant, &names, period, |_| false)));
             }
+            Self::Past(outside, to) => drop(to.send(Past::of(document, outside))),
             Self::Policies(to) => drop(to.send(PolicyExcerpt::of(document))),
             Self::Presence(author, query, to) => drop(to.send(Presence::of(document, &author, &query))),
             Self::Changes(names, to) => drop(to.send(changes::latest(document, &with_former(names, document)))),

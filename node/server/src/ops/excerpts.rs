@@ -27,7 +27,12 @@ impl Node {
         query: SummaryQuery,
     ) -> Result<Summary, WireError> {
         let view = self.whole_tenant(caller, document)?;
-        self.search(move || Summary::of(view.tenant(), &query)).await?
+        let mut past = None;
+        if let Some(outside) = query.outside.clone() {
+            let (to, answer) = oneshot::channel();
+            past = Some(self.ask_document(document, DocumentQuery::Past(outside, to), answer).await?);
+        }
+        self.search(move || Summary::of(view.tenant(), past, &query)).await?
     }
 
     /// Counts the statements of the caller that a tenant lacks.

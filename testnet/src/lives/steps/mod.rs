@@ -35,6 +35,7 @@ pub mod roots;
 pub(crate) mod second_tenant;
 mod snapshots;
 mod tenant_file;
+mod thefts;
 pub mod time;
 
 use super::fault::Fault;
@@ -81,6 +82,7 @@ static TOPICS: &[&[Step]] = &[
     ciphertexts::STEPS,
     proposals::STEPS,
     retirement::STEPS,
+    thefts::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

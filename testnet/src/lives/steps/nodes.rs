@@ -229,7 +229,7 @@ fn replace(life: &mut Life) -> Result<(), Fault> {
 }
 
 /// Lets the founders run `keymesh node replace` in turn, until it says that the old node may be erased. Then erases it.
-fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
+pub(super) fn replace_with_one_command(life: &mut Life, old: &str) -> Result<(), Fault> {
     let place = life.next_place();
     life.net.launch(place)?;
     let (mut line, order) =
@@ -353,14 +353,14 @@ fn remove_while_custodian(life: &mut Life, root: &Root, node: &str) -> Result<()
     })
 }
 
-fn lose(life: &mut Life, nodes: &[String]) {
+pub(super) fn lose(life: &mut Life, nodes: &[String]) {
     life.say(format!("the disk of {} is destroyed", nodes.join(" and of ")));
     life.net.kill(&life.indexes(nodes));
     life.model.nodes.extend(nodes.iter().map(|node| (node.clone(), NodeState::Lost)));
 }
 
 /// Returns true if every root that shares a custodian with the newest one has all its custodians, so that one can fail.
-fn is_complete(model: &Model) -> bool {
+pub(super) fn is_complete(model: &Model) -> bool {
     let is_member = |node: &String| model.nodes.get(node) == Some(&NodeState::Member);
     let shares_one = |root: &&Root| root.custodians.iter().any(|node| model.root().custodians.contains(node));
     !model.has_lost_node() && model.roots.iter().filter(shares_one).all(|root| root.custodians.iter().all(is_member))

@@ -133,7 +133,18 @@ fn an_approver_cannot_remove_a_custodian_that_has_become_necessary() {
     let said = fixture.run_among(&[0, 1], &admin, 0, &format!("approve {third}")).to_string();
     assert!(said.contains("n3 holds a share"), "{said}");
     let refusal = fixture.run_among(&[0, 1], &admin, 2, &format!("approve {second}")).to_string();
-    assert!(refusal.contains("too few custodians of tenant acme"), "{refusal}");
+    assert!(refusal.contains("too few custodians of tenant acme") && refusal.contains("keymesh revoke"), "{refusal}");
+
+    // No guard delays the removal of a stolen node, and the operator who is no admin gets no right in the tenant.
+    let alone = fixture.run_among(&[0, 1], &founder, 0, "revoke n2");
+    assert_eq!((&alone["is_removed"], &alone["awaited"]), (&json!(false), &json!(["admin", "bob"])), "{alone}");
+    let revoked = fixture.run_among(&[0], &admin, 0, "revoke n2");
+    let places = revoked["places"].as_array().expect("a list");
+    assert_eq!(Vec::from_iter(places.iter().map(|place| &place["changes"][0]["state"])), ["effective"; 2], "{revoked}");
+    assert!(revoked["thief_keeps"].to_string().contains("shares that open"), "{revoked}");
+    let status = fixture.run_among(&[0], &admin, 0, "status");
+    let open = status["open_work"].as_array().expect("open work");
+    assert!(open.iter().any(|item| item["name"] == "n2" && item["work"] == "replacement"), "{status}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keymesh_advisor::open_work::exposed_volumes::{Period, Volumes};
 use keymesh_advisor::requests::Delivery;
 use keymesh_mesh::state::tenant::{Key, KeyVersion};
 use keymesh_mesh::state::{Document, TenantState};
@@ -11,7 +12,6 @@ use keymesh_wire::ids::{KeyId, VersionId};
 use keymesh_wire::time::WallTime;
 use serde::Serialize;
 
-use super::exposed_volumes::{Period, Volumes};
 use crate::audit::reports::request_log::{Request, RequestFilter, RequestLog};
 use crate::person::known_keys::KnownKey;
 use crate::session::audit_log::placed_doors;
@@ -130,7 +130,7 @@ fn in_use(
             .filter_map(|(machine, version)| Some((keeper(machine)?, version.wrapped.version)))
             .collect();
         let exposed = |id: VersionId| {
-            let Some(period) = period_of(key, id) else { return Vec::new() };
+            let Some(period) = Period::of(key, id) else { return Vec::new() };
             let is_exposed = |(machine, volumes): &(&String, &Volumes)| {
                 volumes.are_exposed_by(period, released.contains(&((*machine).clone(), id)))
             };
@@ -167,14 +167,6 @@ type Use<'k> = (String, &'k KeyVersion);
 fn version_at(key: &Key, named: Option<VersionId>, time: WallTime) -> Option<&KeyVersion> {
     let fits = |version: &&KeyVersion| named.map_or(version.time <= time, |id| id == version.wrapped.version);
     key.versions.iter().filter(fits).max_by_key(|version| version.time)
-}
-
-/// Returns the time in which a version was the newest one. The first has no start, because the clocks of machines can be late.
-fn period_of(key: &Key, id: VersionId) -> Option<Period> {
-    let time = version_at(key, Some(id), WallTime(0))?.time;
-    let times = key.versions.iter().map(|version| version.time);
-    let from = if times.clone().any(|other| other < time) { time } else { WallTime(0) };
-    Some(Period { from, until: times.filter(|other| time < *other).min() })
 }
 
 /// Adds the machines to each version. They may have `got` some versions, and have left one only if a later one is `certain`.

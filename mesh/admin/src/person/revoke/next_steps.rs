@@ -4,19 +4,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::former_nodes;
+use keymesh_advisor::open_work::{self, Outside, Past, Work};
 use keymesh_mesh::state::{Document, TenantState};
 use keymesh_wire::ids::PrincipalId;
 use keymesh_wire::printable::shell_word;
 use serde::Serialize;
 
-use crate::client::protocols::needs_secret;
 use crate::key::adopt;
 use crate::lift;
 use crate::person::history::{GivenRight, given_rights};
 use crate::person::known_keys::{LaunchedMachine, without_access};
 use crate::person::subject::Subject;
-use crate::text::format::{count, list_words, printable};
-use crate::text::names::{Names, keyring_path};
+use crate::text::format::{count, indent, printable};
+use crate::text::names::Names;
 
 /// Something that the command does not end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -27,11 +27,37 @@ pub struct NextStep {
     pub commands: Vec<String>,
 }
 
+impl NextStep {
+    /// Describes work that `keymesh status` lists, too. `who` is the name and the id of the person or node.
+    pub(crate) fn of(work: &Work, who: (&str, &str), tenant: &TenantState) -> Self {
+        step(printable(&format!("{}; {}", work.problem(who.0), work.advice())), work.commands(who, &tenant.name))
+    }
+
+    pub(crate) fn text(&self) -> String {
+        match self.commands.is_empty() {
+            true => self.what.clone(),
+            false => format!("{}:\n{}", self.what, indent(&self.commands.join("\n"))),
+        }
+    }
+}
+
+/// Returns the work that `keymesh status` lists for a person until it is done.
+pub fn open_work(document: &Document, subject: &Subject) -> Vec<NextStep> {
+    let Some(tenant) = document.tenant() else { return Vec::new() };
+    let past = Past::of(document, Outside::default());
+    let own = subject.principal.iter().flat_map(|who| past.work_after(tenant, who)).map(|item| item.work);
+    // This command is the review, and finds the holder by the person's names in all documents.
+    let own = own.filter(|work| !matches!(work, Work::Review | Work::RecoveryShares(_)));
+    let (all, name, id) =
+        (own.chain(open_work::recovery_shares(tenant, &subject.names)), subject.name(), subject.argument());
+    all.map(|work| NextStep::of(&work, (&name, &id), tenant)).collect()
+}
+
 fn step(what: String, commands: impl IntoIterator<Item = String>) -> NextStep {
     NextStep { what, commands: commands.into_iter().collect() }
 }
 
-/// Returns what remains in a tenant.
+/// Returns what only people can judge in a tenant.
 pub fn in_tenant(
     document: &Document,
     tenant: &TenantState,
@@ -70,19 +96,6 @@ pub fn in_tenant(
     }
     if let Some(who) = &subject.principal {
         steps.extend(of_key(document, tenant, who, &name, &option, names));
-    }
-    let roots = subject.recovery_keys(tenant);
-    if !roots.is_empty() {
-        let roots: Vec<String> = roots.iter().map(ToString::to_string).collect();
-        let what = format!(
-            "A recovery holder called {name} has shares of root {}. Nothing revokes these: together with enough other \
-             holders, they open the root. Replace it, and name other holders for the new one",
-            list_words(&roots)
-        );
-        let commands = roots
-            .iter()
-            .map(|root| format!("keymesh root replace {root} --to \"T of NODE ...\" --same-holders {option}"));
-        steps.push(step(what, commands.chain([format!("keymesh root holders CARD ... --threshold T {option}")])));
     }
     steps
 }
@@ -126,22 +139,6 @@ fn of_key(
         let what = format!("{name} alone gave these rights to others, who keep them: {}", whats.join("; "));
         steps.push(step(what, alone.iter().map(|given| format!("keymesh person show {} {option}", given.to))));
     }
-    let knows_secret = |statement| document.graph().get(statement).is_some_and(|added| added.author() == *who);
-    let clients = tenant.clients.values().flat_map(BTreeMap::values);
-    let clients = clients.filter(|client| needs_secret(client.new.protocol) && knows_secret(&client.statement));
-    let renewals: Vec<String> = clients
-        .map(|client| {
-            let place = keyring_path(tenant, &client.new.keyring);
-            format!("keymesh client add {place} {} --new-secret {option}", word(&client.new.name))
-        })
-        .collect();
-    if !renewals.is_empty() {
-        let what = format!(
-            "{name} saw the secrets of {} of gateways. Give them new ones, and then end the old ones with --drop-old",
-            count(renewals.len(), "client")
-        );
-        steps.push(step(what, renewals));
-    }
     steps
 }
 
@@ -160,7 +157,7 @@ pub fn everywhere(name: &str, was_operator: bool, has_rotated: bool) -> Vec<Next
         );
         steps.push(step(
             what,
-            ["keymesh node remove NODE".to_owned(), "keymesh key rotate --due --tenant TENANT".to_owned()],
+            ["keymesh revoke NODE".to_owned(), "keymesh key rotate --due --tenant TENANT".to_owned()],
         ));
     }
     steps
@@ -169,4 +166,65 @@ pub fn everywhere(name: &str, was_operator: bool, has_rotated: bool) -> Vec<Next
 /// Returns a name as one word for a shell.
 fn word(name: &str) -> String {
     shell_word(&printable(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use keymesh_advisor::open_work::BackupStep;
+    use keymesh_wire::body::{Body, ClientOperation, ClientProtocol, Credential, NewClient, VerifiedBackup};
+    use keymesh_wire::time::WallTime;
+
+    use super::*;
+    use crate::testing::document::{TestDocument, key_of};
+
+    #[test]
+    fn a_clients_secret_and_a_backup_key_stay_open_until_they_are_replaced() {
+        let mut tenant = TestDocument::tenant(1);
+        let keyring = tenant.keyring();
+        tenant.make_block();
+        let register = |tenant: &mut TestDocument, author, secrets: &[&str]| {
+            let credentials = secrets.iter().map(|secret| Credential::Secret(key_of(secret).principal())).collect();
+            let client = NewClient {
+                keyring,
+                name: "shop".into(),
+                protocol: ClientProtocol::Vault,
+                credentials,
+                gateways: vec![key_of("gateway").principal()],
+                keys: Vec::new(),
+                operations: vec![ClientOperation::Encrypt],
+                hourly: 1,
+                until: None,
+                index: None,
+            };
+            tenant.sign(author, &Body::AddClient(client));
+            tenant.make_block();
+        };
+        let verify = |tenant: &mut TestDocument, author, time| {
+            tenant.sign_at(author, time, &Body::VerifyBackup(VerifiedBackup { created: WallTime(time), tenants: 1 }));
+            tenant.make_block();
+        };
+        let open = |tenant: &TestDocument| {
+            let all = Past::of(&tenant.document, Outside::default()).open_work(tenant.state());
+            Vec::from_iter(all.into_iter().map(|item| item.work).filter(|work| *work != Work::Review))
+        };
+        register(&mut tenant, "cem", &["seen"]);
+        verify(&mut tenant, "cem", 1);
+        assert_eq!(open(&tenant), []);
+        let cem = key_of("cem").principal();
+        let removal = tenant.sign_at("ann", 100, &Body::RemoveAdmin(cem));
+        tenant.sign("bob", &Body::Endorse(removal));
+        tenant.make_block();
+
+        let commands = |work: &[Work]| Vec::from_iter(work.iter().map(|work| work.commands(("cem", ""), "acme").len()));
+        assert_eq!(Vec::from_iter(open(&tenant).iter().map(Work::topic)), ["client-secrets", "backup-key"]);
+        let subject = Subject { principal: Some(cem), names: BTreeSet::from(["cem".to_owned()]), called: None };
+        let printed = Vec::from_iter(open_work(&tenant.document, &subject).iter().map(|step| step.commands.len()));
+        assert_eq!((printed, commands(&open(&tenant))), (vec![2, 2], vec![2, 2]));
+        register(&mut tenant, "ann", &["seen", "new"]);
+        assert_eq!(commands(&open(&tenant)), [1, 2], "the old secret still works");
+        register(&mut tenant, "ann", &["new"]);
+        assert_eq!(open(&tenant), [Work::BackupKey(BackupStep::Verify)]);
+        verify(&mut tenant, "ann", 200);
+        assert_eq!(open(&tenant), []);
+    }
 }

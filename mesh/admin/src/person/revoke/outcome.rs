@@ -151,7 +151,7 @@ impl PlaceOutcome {
         is_rotated && is_ended && self.blocked.is_empty() && self.error.is_none()
     }
 
-    fn text(&self, name: &str, view: &View) -> String {
+    pub(crate) fn text(&self, name: &str, view: &View) -> String {
         let mut lines = self.planned.clone();
         lines.extend(self.changes.iter().map(ChangedRight::describe));
         lines.extend(self.blocked.iter().map(|what| format!("NOT ENDED: {what}")));
@@ -211,7 +211,7 @@ impl Render for RevokedPerson {
         let next: Vec<&NextStep> = self.places.iter().flat_map(|place| &place.next).chain(&self.next).collect();
         if !next.is_empty() {
             parts.push("This command does not end the following:".to_owned());
-            parts.extend(next.into_iter().map(|step| format!("{}:\n{}", step.what, indent(&step.commands.join("\n")))));
+            parts.extend(next.into_iter().map(NextStep::text));
         }
         parts.extend(gaps(&self.unread, &self.hidden));
         if !self.hidden.is_empty() {

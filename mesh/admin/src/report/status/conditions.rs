@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keymesh_advisor::conditions::list::{
-    KEYS_WITHOUT_BACKUP, LOCKED_OUT, MISSING_CIPHERTEXTS, NEWER_TENANTS, NOT_SERVING, REPORTED,
+    KEYS_WITHOUT_BACKUP, LOCKED_OUT, MISSING_CIPHERTEXTS, NEWER_TENANTS, NOT_SERVING, OPEN_WORK, REPORTED,
 };
 use keymesh_advisor::conditions::{Check, Condition, Finding, Releases, Severity, Stops, Subject, Survey, joined};
 use keymesh_advisor::situation::{Hindrance, Observations, Surroundings};
@@ -97,7 +97,9 @@ pub fn reports(
         let conditions = status.conditions.iter();
         reports.extend(conditions.flat_map(|condition| found_by((node, nodes), condition, places, read, found)));
     }
-    reports.sort_by_cached_key(|report| (report.order(), report.subject.clone(), report.what.clone()));
+    // Open work comes in the order in which admins should do it.
+    let text = |report: &ConditionReport| (report.code != OPEN_WORK).then(|| report.what.clone());
+    reports.sort_by_cached_key(|report| (report.order(), report.subject.clone(), text(report)));
     reports.dedup();
     reports
 }

@@ -237,7 +237,7 @@ impl PartialTenant {
             Source::Quorum(quorum) => {
                 quorum.unanimous(|session, path| session.post_json(&format!("{path}/summary"), asked))
             }
-            Source::Whole(held) => Summary::of(held.tenant(), asked).map_err(wrong),
+            Source::Whole(held) => Summary::of(held.tenant(), asked.past(&held.document), asked).map_err(wrong),
         }
     }
 
@@ -400,7 +400,7 @@ mod tests {
     #[test]
     fn a_summary_without_a_condition_of_this_version_is_not_used() {
         let tenant = TestDocument::tenant(1);
-        let summary = Summary::of(tenant.state(), &SummaryQuery::default()).expect("a summary");
+        let summary = Summary::of(tenant.state(), None, &SummaryQuery::default()).expect("a summary");
         let found = summary.findings(tenant.state().tenant).expect("all conditions");
         assert!(found.iter().any(|finding| finding.condition.code == "old-backup"));
         let mut of_older_node = serde_json::to_value(&summary).expect("JSON");

@@ -1,4 +1,4 @@
-//! `keymesh revoke`: ends the access of a machine or a person.
+//! `keymesh revoke`: ends the access of a machine, a person or a stolen node.
 
 use clap::Args;
 use keymesh_admin::error::{AdminError, ErrorKind};
@@ -8,7 +8,8 @@ use keymesh_admin::session::env::Env;
 use keymesh_admin::session::names::principal_names;
 use keymesh_admin::session::partial_tenant::{self, PartialTenant};
 use keymesh_admin::session::subject::{self, Spelling};
-use keymesh_admin::{Plan, machine};
+use keymesh_admin::warning::WarningKind;
+use keymesh_admin::{Plan, machine, stolen_node};
 use keymesh_wire::body::fleet_of_launcher;
 use keymesh_wire::text::trim_copied;
 
@@ -26,18 +27,21 @@ Examples:
   keymesh revoke db-1 --reason \"disk stolen\"
   keymesh revoke fleet:web  # all machines of a fleet
   keymesh revoke carol      # ends all her rights, and rotates the keys that she could have known
+  keymesh revoke n3         # removes a stolen node from the mesh and your tenants
 
 One admin is enough to stop a machine or person at once. The command shows the consequences and asks. To undo it: keymesh lift
 
-For a person, each admin can repeat it: it continues where the last one stopped, and says what waits for whom.")]
+For a person or node, each admin can repeat it: it continues where the last one stopped, and says what waits for whom. A node
+needs as many operators and admins as `node remove` and `tenant displace`, but leaves even if key releases then stop.
+`keymesh status` lists what is left to do.")]
 pub struct Revoke {
-    /// The machine, agent or person, by name or id
-    #[arg(value_name = "MACHINE|PERSON")]
+    /// The machine, agent, person or node, by name or id
+    #[arg(value_name = "MACHINE|PERSON|NODE")]
     machine: String,
     /// Record this reason for a machine [default: ask at a terminal]
     #[arg(long)]
     reason: Option<String>,
-    /// Show what would end for a person, without doing it
+    /// Show what would end for a person or node, without doing it
     #[arg(long, conflicts_with = "reason")]
     dry_run: bool,
     #[command(flatten)]
@@ -54,7 +58,11 @@ enum Target {
 /// Runs the command.
 pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
     let (text, consent) = (trim_copied(&revoke.machine), revoke.consent);
+    let node = stolen_node::named(env, text);
     if revoke.dry_run {
+        if let Some(node) = &node {
+            return Ok(Output::summary(&stolen_node::preview(env, node, text)?));
+        }
         let hint =
             "--dry-run needs a person's name; for a machine, leave it out, and the command asks before it revokes";
         let preview =
@@ -67,10 +75,19 @@ pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
     let spelling = if consent.is_asked(env) { Spelling::Start } else { Spelling::Whole };
     let target = match partial_tenant::with(env, NodeSelection::First, |mut part| find(env, &mut part, text, spelling))
     {
-        // Operators need no tenant.
-        Err(error) if error.kind == ErrorKind::Unset || error.is_denied() => Target::Person,
+        // Operators need no tenant, and a tenant that cannot be read must not keep a stolen node in the mesh.
+        Err(error) if node.is_some() || error.kind == ErrorKind::Unset || error.is_denied() => Target::Person,
         target => target?,
     };
+    match (&target, node) {
+        (Target::Person, Some(node)) => return consent.apply(env, stolen_node::plan(env, node, text)?),
+        (_, Some(node)) => {
+            let what =
+                format!("a node has this name, too, and stays; if it was stolen, run `keymesh revoke {}`", node.node);
+            env.warn(WarningKind::LimitedEffect, what);
+        }
+        (_, None) => {}
+    }
     let reason = |id: &str| reason_for(env, id, revoke.reason.as_deref(), consent);
     match target {
         Target::Instance(id) => consent.apply(env, confirmed(machine::revoke::instance(env, &id, &reason(&id)?)?)),
@@ -78,7 +95,7 @@ pub fn run(env: &Env, revoke: &Revoke) -> Result<Output, AdminError> {
         Target::Person => {
             let command = person::revoke::Revoke { who: text.to_owned(), dry_run: false, consent };
             person::revoke::run(env, &command).map_err(|error| match error.kind {
-                ErrorKind::NotFound => error.hint("no enrolled machine or permit has this name either. To block a ticket that was not used yet, give the \
+                ErrorKind::NotFound => error.hint("no node, enrolled machine or permit has this name either. To block a ticket that was not used yet, give the \
                      machine's full id, such as join:NAME; for a fleet, write fleet:NAME"),
                 _ => error,
             })

@@ -4,12 +4,13 @@
 //! begins another one. An agent that stores no copies leaves a removal for each of the two keys. Its volume is known by its
 //! receipts, or else by one earlier removal.
 
-use keymesh_mesh::state::tenant::StoredHeader;
+use keymesh_mesh::state::tenant::{Key, StoredHeader};
+use keymesh_wire::ids::VersionId;
 use keymesh_wire::time::WallTime;
 
 /// The evidence about one machine's volumes with one key.
 #[derive(Debug, Default)]
-pub(super) struct Volumes {
+pub struct Volumes {
     pub records: Vec<Record>,
     /// True if the machine has sent a receipt for the key, which only a volume has.
     pub has_receipts: bool,
@@ -17,7 +18,7 @@ pub(super) struct Volumes {
 
 /// The record of a header.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Record {
+pub struct Record {
     first: WallTime,
     last: WallTime,
     has_copy: bool,
@@ -31,21 +32,36 @@ impl From<&StoredHeader> for Record {
 
 /// The time in which a version was the newest one of its key.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Period {
+pub struct Period {
     pub from: WallTime,
     pub until: Option<WallTime>,
 }
 
 impl Period {
+    /// Returns the period of a version. The first has no start, because the clocks of machines can be late.
+    pub fn of(key: &Key, id: VersionId) -> Option<Self> {
+        let time =
+            key.versions.iter().filter(|version| version.wrapped.version == id).map(|version| version.time).max()?;
+        let times = key.versions.iter().map(|version| version.time);
+        let from = if times.clone().any(|other| other < time) { time } else { WallTime(0) };
+        Some(Self { from, until: times.filter(|other| time < *other).min() })
+    }
+
     fn ends_before(self, record: &Record) -> bool {
         self.until.is_some_and(|until| until <= record.first)
+    }
+}
+
+impl Record {
+    /// Returns true if the volume still has a copy of its header, and this version has opened its data's key.
+    pub(super) fn is_exposed_by(&self, version: Period) -> bool {
+        self.has_copy && !version.ends_before(self) && version.from <= self.last
     }
 }
 
 impl Volumes {
     /// Returns true if a version reveals the data's key of one of them. `was_released` is true if the machine got that version.
     pub fn are_exposed_by(&self, version: Period, was_released: bool) -> bool {
-        let has_opened = |record: &Record| !version.ends_before(record) && version.from <= record.last;
         // A first record can be later than its volume, so it shows a new key only next to the removal of another one.
         // A copy is stored before that removal.
         let replaces_another = |place: usize, new: &Record| {
@@ -58,7 +74,7 @@ impl Volumes {
             .enumerate()
             .any(|(place, new)| version.ends_before(new) && replaces_another(place, new));
         let exist = self.has_receipts || !self.records.is_empty();
-        self.records.iter().any(|record| record.has_copy && has_opened(record)) || exist && was_released && !has_new_key
+        self.records.iter().any(|record| record.is_exposed_by(version)) || exist && was_released && !has_new_key
     }
 }
 
