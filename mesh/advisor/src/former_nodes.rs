@@ -104,7 +104,8 @@ pub fn without_log(
 pub fn note(logs: &[MissingLog]) -> Option<String> {
     let note = |nodes| {
         format!(
-            "records of former nodes are missing unless another node has a copy: {nodes}; see `keymesh audit save --help`"
+            "records of former nodes are missing unless another node or an imported backup has a copy: {nodes}; see \
+             `keymesh audit save --help` and `keymesh audit import --help`"
         )
     };
     periods(logs).map(note)

@@ -69,10 +69,18 @@ impl History {
         records.sort_by_key(|(node, entry, _)| (entry.record.time, *node, entry.sequence));
         let report = move |(node, entry, keepers): (NodeId, &AuditEntry, Option<&BTreeSet<NodeId>>)| {
             let key = entry.record.key.map(|key| key_path(tenant, &key));
-            let keepers = keepers.map(|keepers| self.names.list(keepers)).unwrap_or_default();
+            let keepers = keepers.map(|keepers| self.keepers(node, keepers)).unwrap_or_default();
             RecordReport::of(entry, self.names.name(&node), key, keepers)
         };
         records.into_iter().map(report)
+    }
+
+    /// Names the places that have copies of a node's records.
+    fn keepers(&self, writer: NodeId, keepers: &BTreeSet<NodeId>) -> Vec<String> {
+        keepers
+            .iter()
+            .map(|keeper| if *keeper == writer { "backup".to_owned() } else { self.names.name(keeper) })
+            .collect()
     }
 
     /// Returns the state of each node's log.
@@ -106,7 +114,7 @@ impl History {
         let log = |(writer, (records, keepers)): (NodeId, (usize, BTreeSet<NodeId>))| CopiedLog {
             name: self.names.name(&writer),
             records,
-            keepers: self.names.list(&keepers),
+            keepers: self.keepers(writer, &keepers),
             answers: self.gathered.nodes.iter().any(|node| node.node == writer),
         };
         writers.into_iter().map(log).collect()

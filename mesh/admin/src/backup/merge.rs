@@ -206,8 +206,12 @@ pub(super) struct Gathered {
 
 impl Gathered {
     pub(super) fn read(env: &Env, merge: &Merge) -> Self {
-        let (mut gathered, reader) = (Self::default(), SegmentReader::new(&merge.secrets, env.mesh().ok()));
-        let reader = if merge.audit.is_some() { reader.with_audit() } else { reader };
+        let reader = SegmentReader::new(&merge.secrets, env.mesh().ok());
+        Self::read_by(env, merge, if merge.audit.is_some() { reader.with_audit() } else { reader })
+    }
+
+    pub(super) fn read_by(env: &Env, merge: &Merge, reader: SegmentReader) -> Self {
+        let mut gathered = Self::default();
         for source in &merge.sources {
             let failure = match source {
                 Source::Segments(objects) => {

@@ -5,7 +5,7 @@
 //! `history` folds these. The other modules are operations.
 
 pub mod activate;
-mod audit_records;
+pub mod audit_records;
 pub mod contents;
 pub mod create;
 mod cutoff;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::production::DESTINATIONS;
 use super::{Step, backups, nodes, roots, second_tenant};
-use crate::lives::commands::words;
+use crate::lives::commands::{output, words};
 use crate::lives::fault::{Check, Fault};
 use crate::lives::life::{Life, list, text};
 use crate::lives::model::{Data, FOUNDERS, KeyState, NodeState};
@@ -80,7 +80,19 @@ fn end(life: &mut Life) -> Result<(), Fault> {
     Check::Advice.require(!is_left, format!("proposals of an abandoned restore wait for endorsements: {waiting}"))?;
     life.model.has_ended = true;
     check_lost_root(life)?;
+    check_earlier_releases(life)?;
     nodes::configure_machines(life)
+}
+
+/// The reports show releases of the lost nodes after their records are imported.
+fn check_earlier_releases(life: &mut Life) -> Result<(), Fault> {
+    let line = format!("audit import {} --holder safe.holder-key", DESTINATIONS.join(" "));
+    life.say(format!("ann$ keymesh {line}"));
+    let imported = life.keymesh("ann").run(words(&line))?;
+    let report = life.soon(|| life.look("who"))?;
+    let has_releases = report.list("/instances")?.iter().any(|entry| entry["releases"].as_u64() > Some(0));
+    Check::Effect
+        .require(has_releases, format!("`who` shows no release from before the restore: {}", output(&imported)))
 }
 
 /// Gives Ann a tenant in which she decides alone, and one that cannot be restored because its other admin is absent.

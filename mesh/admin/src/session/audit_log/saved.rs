@@ -1,13 +1,15 @@
-//! The audit logs of removed nodes, in files next to the context.
+//! The audit logs of removed nodes, and the records from backups, in files next to the context.
 //!
 //! A file has one tenant's records from one node, as lines of JSON. Its last line describes it, so a truncated file never counts
-//! as a whole log. Files are not signed: the user trusts them like the context.
+//! as a whole log. Files are not signed: the user trusts them like the context. A backup can lack a node's last records, so its
+//! records count only as copies, whose keeper is the node itself.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use keymesh_advisor::names::of_all_nodes;
 use keymesh_advisor::partial_state::PartialState;
 use keymesh_client::atomic_file::AtomicFile;
 use keymesh_client::client::Session;
@@ -54,9 +56,18 @@ pub(crate) struct Summary {
     pub archived: Option<u64>,
 }
 
+pub(crate) fn directory(env: &Env) -> Result<PathBuf, AdminError> {
+    Ok(env.context_path()?.with_extension(DIRECTORY))
+}
+
 /// Returns the file for a node's records about a tenant.
 pub(crate) fn path(env: &Env, tenant: TenantId, node: NodeId) -> Result<PathBuf, AdminError> {
-    Ok(env.context_path()?.with_extension(DIRECTORY).join(format!("{tenant}-{node}.jsonl")))
+    Ok(directory(env)?.join(format!("{tenant}-{node}.jsonl")))
+}
+
+/// Returns the file for those of its records that come from backups.
+fn backup_path(env: &Env, tenant: TenantId, node: NodeId) -> Result<PathBuf, AdminError> {
+    Ok(path(env, tenant, node)?.with_extension("backup.jsonl"))
 }
 
 pub(crate) fn exists(env: &Env, tenant: TenantId, node: NodeId) -> bool {
@@ -86,14 +97,9 @@ pub(crate) fn write(
     tenant: TenantId,
     removed: WallTime,
 ) -> Result<Summary, AdminError> {
-    let failed = |source| AdminError::file(path, "write", source);
     let unread = |error| AdminError::no_node_succeeded("the node did not show its audit log", vec![error]);
-    path.parent().map_or(Ok(()), fs::create_dir_all).map_err(failed)?;
-    let (draft, file) = AtomicFile::create(path).map_err(failed)?;
-    let mut file = BufWriter::new(file);
-    let mut add = |line: Line| {
-        serde_json::to_writer(&mut file, &line).map_err(Into::into).and_then(|()| writeln!(file)).map_err(failed)
-    };
+    let mut file = Draft::create(path)?;
+    let mut add = |line| file.add(&line);
     let (node, all) = (session.client().node(), AuditQuery { tenant: Some(tenant), ..AuditQuery::default() });
     let mut summary =
         Summary { tenant, node, removed, records: 0, copies: 0, head: 0, chain: String::new(), archived: None };
@@ -125,18 +131,68 @@ pub(crate) fn write(
         summary.copies = kept.records.len();
         kept.records.into_iter().map(Line::Copy).try_for_each(&mut add)?;
     }
-    add(Line::End(summary.clone()))?;
-    file.flush().and_then(|()| file.get_ref().sync_all()).and_then(|()| draft.replace()).map_err(failed)?;
+    file.finish(summary.clone())?;
     Ok(summary)
 }
 
+/// Adds records from backups to a node's file, and returns the number of all in it. It keeps those that newer backups lack.
+pub(crate) fn add_backed_up(
+    env: &Env,
+    tenant: TenantId,
+    node: NodeId,
+    mut records: Vec<AuditEntry>,
+) -> Result<usize, AdminError> {
+    let (path, removed) = (backup_path(env, tenant, node)?, WallTime(0));
+    let earlier =
+        File::open(&path).and_then(|file| read_if(BufReader::new(file), (tenant, node, removed), |_| true, usize::MAX));
+    match earlier {
+        Ok(earlier) => records.extend(earlier.into_iter().flat_map(|(_, copies)| copies.records)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(source) => return Err(AdminError::file(&path, "read", source).hint("move it away, and repeat this")),
+    }
+    records.sort_by_cached_key(|entry| (entry.sequence, entry.record.to_payload()));
+    records.dedup();
+    let (mut file, copies) = (Draft::create(&path)?, records.len());
+    records.into_iter().try_for_each(|entry| file.add(&Line::Copy(entry)))?;
+    file.finish(Summary { tenant, node, removed, records: 0, copies, head: 0, chain: String::new(), archived: None })?;
+    Ok(copies)
+}
+
+/// A file that replaces an earlier one only when it is complete.
+struct Draft<'p> {
+    path: &'p Path,
+    draft: AtomicFile,
+    file: BufWriter<File>,
+}
+
+impl<'p> Draft<'p> {
+    fn create(path: &'p Path) -> Result<Self, AdminError> {
+        let created = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| AtomicFile::create(path));
+        let (draft, file) = created.map_err(|source| AdminError::file(path, "write", source))?;
+        Ok(Self { path, draft, file: BufWriter::new(file) })
+    }
+
+    fn add(&mut self, line: &Line) -> Result<(), AdminError> {
+        let written =
+            serde_json::to_writer(&mut self.file, line).map_err(Into::into).and_then(|()| writeln!(self.file));
+        written.map_err(|source| AdminError::file(self.path, "write", source))
+    }
+
+    fn finish(mut self, summary: Summary) -> Result<(), AdminError> {
+        self.add(&Line::End(summary))?;
+        let written =
+            self.file.flush().and_then(|()| self.file.get_ref().sync_all()).and_then(|()| self.draft.replace());
+        written.map_err(|source| AdminError::file(self.path, "write", source))
+    }
+}
+
 impl Gathered {
-    /// Adds the matching records from the saved logs of the tenant's former nodes. Warns of files that it cannot use.
+    /// Adds the matching records from the saved logs of the tenant's former nodes, and from backups. Warns of files that it cannot use.
     ///
     /// # Errors
     /// If a file has too many matching records for this machine's memory.
     pub(crate) fn add_saved(&mut self, env: &Env, tenant: &PartialState, asked: &AuditQuery) -> Result<(), AdminError> {
-        let has_files = env.context_path().is_ok_and(|context| context.with_extension(DIRECTORY).exists());
+        let has_files = directory(env).is_ok_and(|directory| directory.exists());
         let Some(mesh) = has_files.then(|| env.mesh_document().ok()).flatten() else { return Ok(()) };
         let asked = &AuditQuery { until: self.ends_early.or(asked.until), ..asked.clone() };
         let mut saved = removals(&mesh.document);
@@ -167,6 +223,24 @@ impl Gathered {
                 ),
             }
         }
+        for node in of_all_nodes(&mesh.document).into_keys() {
+            let path = backup_path(env, tenant.id(), node)?;
+            match File::open(&path).and_then(|file| read(BufReader::new(file), (node, WallTime(0)), asked, left)) {
+                Ok(Some((_, copies))) => {
+                    left -= copies.records.len();
+                    kept.push(copies);
+                }
+                Ok(None) => return Err(super::too_many(left)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => env.warn(
+                    WarningKind::Damage,
+                    format_args!(
+                        "cannot use {}: {error}; move it away, and repeat `keymesh audit import`",
+                        path.display()
+                    ),
+                ),
+            }
+        }
         for Copied { entry, keepers } in self.copied.drain(..) {
             kept.extend(keepers.into_iter().map(|keeper| NodeCopies {
                 keeper,
@@ -182,9 +256,19 @@ impl Gathered {
 
 /// Reads the matching records of a file. Returns `None` if there are more than `most`.
 fn read(
-    mut file: impl BufRead,
+    file: impl BufRead,
     (node, removed): (NodeId, WallTime),
     asked: &AuditQuery,
+    most: usize,
+) -> io::Result<Option<(Pages, NodeCopies)>> {
+    let tenant = asked.tenant.ok_or_else(|| io::Error::other("no tenant is selected"))?;
+    read_if(file, (tenant, node, removed), |entry| asked.wants(&entry.record), most)
+}
+
+fn read_if(
+    mut file: impl BufRead,
+    (tenant, node, removed): (TenantId, NodeId, WallTime),
+    is_wanted: impl Fn(&AuditEntry) -> bool,
     most: usize,
 ) -> io::Result<Option<(Pages, NodeCopies)>> {
     let (mut records, mut copies, mut number, mut line) = (Vec::new(), Vec::new(), 0, String::new());
@@ -198,13 +282,13 @@ fn read(
             Line::End(summary) => break summary,
         };
         number += 1;
-        list.extend(asked.wants(&entry.record).then_some(entry));
+        list.extend(is_wanted(&entry).then_some(entry));
         if records.len() + copies.len() > most {
             return Ok(None);
         }
     };
     let problems = [
-        (end.node != node || asked.tenant != Some(end.tenant), "it belongs to another node or tenant"),
+        (end.node != node || end.tenant != tenant, "it belongs to another node or tenant"),
         (end.records.checked_add(end.copies) != Some(number), "lines were added or removed"),
         (end.removed < removed, "it was saved before the node's last removal"),
     ];

@@ -1,7 +1,7 @@
 //! `keymesh audit`: shows the records of all nodes about a tenant, filtered and merged by time. Also verifies and
 //! archives one node's log from its files.
 
-mod export;
+pub(super) mod export;
 mod filter;
 mod follow;
 mod offline;
@@ -12,11 +12,14 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 use filter::FilterArgs;
 use keymesh_admin::audit::{history, save};
+use keymesh_admin::backup::audit_records;
+use keymesh_admin::backup::merge::{Merge, Source};
 use keymesh_admin::error::AdminError;
 use keymesh_admin::session::env::Env;
 use keymesh_admin::text::time::parse_span;
 use keymesh_wire::time::Millis;
 
+use super::backup::sources::{Reading, source};
 use crate::output::Output;
 
 /// Search the audit logs.
@@ -73,6 +76,20 @@ The command writes the tenant's records to a directory next to your context, suc
         #[arg(value_name = "NODE")]
         name: String,
     },
+    /// Let reports read the audit records in continuous backups, such as those from before a restore
+    #[command(after_help = "\
+Example:
+  keymesh audit import /mnt/backups --holder safe.holder-key
+
+The command adds the tenant's records to a directory next to your context, such as context.audit for context.toml.
+`keymesh who`, `keymesh audit` and `keymesh report` read all records there.")]
+    Import {
+        /// Read these buckets and directories with continuous backups
+        #[arg(required = true, value_name = "SOURCE")]
+        sources: Vec<PathBuf>,
+        #[command(flatten)]
+        reading: Reading,
+    },
     /// Verify a node's audit log from its files, without the node
     #[command(after_help = "\
 Examples:
@@ -117,6 +134,16 @@ directory and remove archived.json there. Also do this before you downgrade to a
 pub fn run(env: &Env, audit: Audit) -> Result<Output, AdminError> {
     match audit.offline {
         Some(Offline::Save { name }) => return Ok(Output::summary(&save::save(env, &name)?)),
+        Some(Offline::Import { sources, reading }) => {
+            let segments = |text: &PathBuf| match source(text)? {
+                segments @ Source::Segments(_) => Ok(segments),
+                _ => Err(AdminError::usage(format!("{} is no destination of continuous backups", text.display()))
+                    .hint("only those have audit records; name their bucket or directory")),
+            };
+            let sources = sources.iter().map(segments).collect::<Result<_, _>>()?;
+            let merge = Merge { sources, secrets: reading.secrets()?, choices: reading.choices(), ..Merge::default() };
+            return Ok(Output::summary(&audit_records::import(env, &merge)?));
+        }
         Some(Offline::Verify { dir, config, archive }) => {
             return offline::verify(&dir, config.as_deref(), archive.as_deref());
         }
