@@ -251,7 +251,7 @@ const ADMIN: &[&[&str]] = &[
     &["node", "person"],
     &["admins", "backup", "proposal", "stolen_node"],
     &["inbox", "lift_by_name", "status"],
-    &["machine"],
+    &["machine", "watch"],
     &["tenant_file"],
     &["setup"],
 ];

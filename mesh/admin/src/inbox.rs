@@ -207,10 +207,16 @@ impl Inbox {
         Self::read_with(env, if env.is_json() { Depth::Effects } else { Depth::Sentence })
     }
 
+    /// Reads only the machines that wait in the selected tenant.
+    pub(crate) fn machines(env: &Env) -> Result<Self, AdminError> {
+        let me = env.signer()?.principal();
+        partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me))
+    }
+
     fn read_with(env: &Env, depth: Depth) -> Result<Self, AdminError> {
         let gather = if depth == Depth::Effects { GatheredDetails::among } else { GatheredDetails::for_list };
         let (me, mut inbox) = (env.signer()?.principal(), Self::default());
-        let machines = partial_tenant::with(env, NodeSelection::All, |mut part| Self::of_machines(env, &mut part, &me));
+        let machines = Self::machines(env);
         let mut tenants: BTreeMap<DocumentId, Self> = BTreeMap::new();
         let places = Places::read_unless(env, |tenant: &TenantId| {
             let read = excerpts::attempt(env, Some(&tenant.to_string()), |part| Self::of_part(env, part, &me, depth));

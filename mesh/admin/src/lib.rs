@@ -97,6 +97,8 @@ pub mod ticket;
 pub mod upgrade;
 mod volumes;
 pub mod warning;
+#[doc(hidden)]
+pub mod watch;
 
 // For files that other crates share.
 #[cfg(test)]

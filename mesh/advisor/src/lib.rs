@@ -19,6 +19,7 @@
 //! | Which machines wait for a decision about a disk? | [`disk_requests`] |
 //! | Who can enrol in a fleet, and what prevents that? | [`fleets`] |
 //! | Which proposals wait, what do they contain, and can they still act? | [`proposal`] |
+//! | Which proposals and decisions has a reader not been told yet? | [`news`] |
 //! | What does a decision do, and what should its author and approvers know? | [`assessment`] |
 //! | Who gains or loses keys by a change, and what stops working? | [`effects`] |
 //! | What depends on too few admins? | [`trust_basis`] |
@@ -38,6 +39,7 @@ pub mod history;
 pub mod materialise;
 pub mod names;
 pub mod natural_order;
+pub mod news;
 pub mod open_work;
 pub mod outlook;
 pub mod partial_state;

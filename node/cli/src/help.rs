@@ -14,7 +14,7 @@ pub(crate) const GROUPS: &[Group] = &[
     ("Keys and policies", &["key", "keyring", "namespace", "rename", "policy", "approval"]),
     ("A tenant as a file", &["apply", "export"]),
     ("People", &["person", "admin", "role", "pending"]),
-    ("Emergencies and records", &["halt", "lift", "restore", "revocation", "audit", "report", "holder"]),
+    ("Emergencies and records", &["halt", "lift", "restore", "revocation", "audit", "watch", "report", "holder"]),
     ("Nodes and tenants", &["mesh", "node", "run", "tenant", "root", "digest"]),
 ];
 

@@ -44,7 +44,8 @@ pub use backup::Backup;
 pub use console::Console;
 pub(crate) use console::{CertificateFiles, Oidc, OidcReader};
 use fields::{LimitsSection, Number, TEN_YEARS_MS, TestingSection, Text, Time};
-pub(crate) use forward::{Forward, Otlp, Syslog};
+pub use forward::Syslog;
+pub(crate) use forward::{Forward, Otlp};
 pub(crate) use hardware::HardwareKey;
 use reader::Source;
 

@@ -72,6 +72,7 @@ use self::responses::ResponseRouter;
 use self::warnings::Warnings;
 use crate::backup::Backups;
 use crate::clock;
+use crate::forward::changes::{Batch, Position};
 use crate::hardware::Hardware;
 use crate::transport::{Channel, TransportHandle};
 
@@ -90,6 +91,8 @@ pub enum Command {
     Departed(oneshot::Sender<Vec<NodeCard>>),
     /// Answers a query from a document's statements.
     Query(DocumentId, DocumentQuery),
+    /// Returns the changes that a collector has not got yet.
+    Changes(Position, oneshot::Sender<Batch>),
     /// Returns a ciphertext.
     Blob(DocumentId, BlobHash, oneshot::Sender<Option<Vec<u8>>>),
     /// Returns in how many documents each of these peers lags behind.

@@ -1,10 +1,13 @@
-//! Audit records as events of the Open Cybersecurity Schema Framework, which SIEMs read without a custom mapping.
+//! Audit records and notices as events of the Open Cybersecurity Schema Framework, which SIEMs read without a custom mapping.
 //!
 //! Every record is an *API Activity* (class 6003) of version 1.3.0, with the profile *cloud* if it concerns an
 //! instance. Values for which the class has no field are under `unmapped`, with their names in keymesh.
 
+use keymesh_advisor::news::{Change, Event};
 use keymesh_wire::audit::{AuditKind, AuditRecord, Outcome};
+use keymesh_wire::ids::TenantId;
 use keymesh_wire::reason::Reason;
+use keymesh_wire::time::WallTime;
 use serde_json::{Value, json};
 
 const VERSION: &str = "1.3.0";
@@ -47,7 +50,7 @@ pub fn event(record: &AuditRecord, sequence: u64, node_name: &str, key: Option<&
         "metadata": {
             "version": VERSION, "log_name": "audit", "sequence": sequence,
             "uid": format!("{}/{sequence}", record.node), "correlation_uid": record.request,
-            "product": {"name": "keymesh", "vendor_name": "keymesh", "version": env!("CARGO_PKG_VERSION")},
+            "product": product(),
         },
         "actor": {"user": {"uid": record.asker.unwrap_or(record.node), "type_id": 3, "type": "System"}},
         "api": {"operation": record.kind, "service": {"name": "keymesh"}, "request": {"uid": record.request}},
@@ -87,8 +90,87 @@ pub fn event(record: &AuditRecord, sequence: u64, node_name: &str, key: Option<&
     event
 }
 
+/// An event that is no audit record: a change of rights or rules, or anything else that `keymesh watch` finds.
+#[derive(Debug, Clone)]
+pub struct Notice {
+    /// The name of its stream.
+    pub log: &'static str,
+    /// Its number there, if the stream has numbers.
+    pub sequence: Option<u64>,
+    /// The time at which it was noticed.
+    pub time: WallTime,
+    pub message: String,
+    pub is_warning: bool,
+    pub tenant: Option<TenantId>,
+    pub change: Option<Change>,
+    /// An object with further fields. `event` has the kind of the notice.
+    pub details: Value,
+}
+
+impl Notice {
+    /// Returns a node's notice about a document. `tenant` is absent for the mesh's.
+    pub(crate) fn of_change(event: Event, change: Change, tenant: Option<TenantId>, time: WallTime) -> Self {
+        let details = json!({"event": event});
+        let message = format!("{}: {}", details["event"].as_str().unwrap_or_default(), operation(&change));
+        let is_warning = event == Event::Revocation;
+        Self { log: "changes", sequence: None, time, message, is_warning, tenant, change: Some(change), details }
+    }
+
+    /// Returns its fields that are neither time nor text.
+    pub(crate) fn fields(&self) -> Value {
+        let mut fields = self.details.clone();
+        if let Value::Object(change) = json!(self.change) {
+            change.into_iter().for_each(|(name, value)| fields[name] = value);
+        }
+        fields
+    }
+
+    /// Returns the event. `source` is the name of the node or program that sends it.
+    pub fn event(&self, source: &str) -> Value {
+        let (activity_id, activity_name) = if self.change.is_some() { (3, "Update") } else { (99, "Other") };
+        let (severity_id, severity) = if self.is_warning { (3, "Medium") } else { (1, "Informational") };
+        let kind = self.details["event"].as_str().unwrap_or_default();
+        let mut event = json!({
+            "category_uid": CATEGORY, "category_name": "Application Activity",
+            "class_uid": CLASS, "class_name": "API Activity",
+            "activity_id": activity_id, "activity_name": activity_name, "type_uid": CLASS * 100 + activity_id,
+            "time": self.time, "severity_id": severity_id, "severity": severity, "message": self.message,
+            "metadata": {"version": VERSION, "log_name": self.log, "product": product()},
+            "actor": {"app_name": "keymesh"},
+            "api": {"operation": kind, "service": {"name": "keymesh"}},
+            "src_endpoint": {"svc_name": "keymesh", "name": source},
+            "unmapped": self.fields(),
+        });
+        if let Some(change) = &self.change {
+            // All nodes send the same id, so that a SIEM can count the event once.
+            event["metadata"]["uid"] = json!(format!("{}/{kind}", change.statement));
+            event["actor"] = json!({"user": {"uid": change.author}});
+            event["api"]["operation"] = json!(operation(change));
+        }
+        if let Some(sequence) = self.sequence {
+            event["metadata"]["sequence"] = json!(sequence);
+        }
+        if let Some(tenant) = self.tenant {
+            event["metadata"]["tenant_uid"] = json!(tenant);
+        }
+        event
+    }
+}
+
+fn operation(change: &Change) -> String {
+    Vec::from_iter(change.kinds.iter().map(String::as_str)).join(",")
+}
+
+fn product() -> Value {
+    json!({"name": "keymesh", "vendor_name": "keymesh", "version": env!("CARGO_PKG_VERSION")})
+}
+
 /// Fields of `unmapped` that a short event can omit, starting with those whose information is elsewhere, too.
-const SPARE: [&str; 12] = [
+const SPARE: [&str; 16] = [
+    "author",
+    "kinds",
+    "endorsed_by",
+    "subjects",
     "custodians",
     "policies",
     "approvers",
@@ -121,7 +203,8 @@ pub fn shortened(mut event: Value, room: usize) -> String {
             note(&mut event, name);
         }
     }
-    for (object, name) in [("", "status_detail"), ("src_endpoint", "instance_uid"), ("cloud", "zone")] {
+    for (object, name) in [("", "message"), ("", "status_detail"), ("src_endpoint", "instance_uid"), ("cloud", "zone")]
+    {
         let text = event.to_string();
         if text.len() <= room {
             return text;
@@ -143,6 +226,9 @@ pub fn shortened(mut event: Value, room: usize) -> String {
     // The record's number is enough to find the rest in the node's log.
     let kept = ["category_uid", "class_uid", "activity_id", "type_uid", "time", "severity_id", "status_id"];
     let mut least = json!({"metadata": {"version": VERSION, "sequence": event["metadata"]["sequence"]}});
+    if let Some(uid) = event["metadata"].get("uid") {
+        least["metadata"]["uid"] = uid.clone();
+    }
     kept.iter().for_each(|name| least[*name] = event[*name].take());
     least["unmapped"] = json!({"left_out": ["everything else"]});
     least.to_string()

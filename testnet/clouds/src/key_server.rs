@@ -1,6 +1,6 @@
-//! Publishes an issuer's keys over HTTPS on loopback.
+//! Publishes an issuer's keys over HTTPS on loopback. It also stands in for the webhook of a chat.
 
-use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -25,6 +25,7 @@ struct State {
     /// `None` ends the server.
     response: Option<String>,
     connections: usize,
+    bodies: Vec<String>,
 }
 
 impl KeyServer {
@@ -42,10 +43,11 @@ impl KeyServer {
         let state = server.state.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
+                let shared = state.clone();
                 let mut state = state.lock().expect("no panic");
                 state.connections += 1;
                 let (Some(response), config) = (state.response.clone(), config.clone()) else { return };
-                thread::spawn(move || answer(stream, config, &response));
+                thread::spawn(move || answer(stream, config, &response, &shared));
             }
         });
         server
@@ -67,6 +69,11 @@ impl KeyServer {
         self.state.lock().expect("no panic").response = Some(response);
     }
 
+    /// Returns the content of each request so far.
+    pub fn bodies(&self) -> Vec<String> {
+        self.state.lock().expect("no panic").bodies.clone()
+    }
+
     /// Returns the number of connections so far.
     pub fn connections(&self) -> usize {
         self.state.lock().expect("no panic").connections
@@ -81,10 +88,15 @@ impl Drop for KeyServer {
     }
 }
 
-fn answer(stream: TcpStream, config: Arc<ServerConfig>, response: &str) -> io::Result<()> {
+fn answer(stream: TcpStream, config: Arc<ServerConfig>, response: &str, state: &Mutex<State>) -> io::Result<()> {
     stream.set_read_timeout(Some(Duration::from_secs(10)))?;
     let mut stream = StreamOwned::new(ServerConnection::new(config).map_err(io::Error::other)?, stream);
-    BufReader::new(&mut stream).lines().find(|line| !line.as_ref().is_ok_and(|line| !line.is_empty())).transpose()?;
+    let (mut request, mut body) = (BufReader::new(&mut stream), String::new());
+    let head = request.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
+    let head: Vec<String> = head.collect::<io::Result<_>>()?;
+    let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+    request.take(length.unwrap_or(0)).read_to_string(&mut body)?;
+    state.lock().expect("no panic").bodies.push(body);
     stream.write_all(response.as_bytes())?;
     stream.conn.send_close_notify();
     stream.flush()

@@ -238,7 +238,13 @@ impl Env {
     pub fn begin_operation(&mut self) {
         self.forget_mesh_document();
         self.begin_change();
-        self.unconfirmed.take();
+        (self.doubts, self.unconfirmed) = Default::default();
+    }
+
+    /// Also forgets the warnings, for a command that reports those of each round.
+    pub(crate) fn begin_round(&mut self) {
+        self.begin_operation();
+        self.warnings = Mutex::default();
     }
 
     /// Returns the mesh's state, for names and membership, or `None` if no node returns it.

@@ -39,6 +39,7 @@ pub mod tenant;
 pub(crate) mod tenant_file;
 pub mod ticket;
 pub mod version;
+mod watch;
 
 use std::path::PathBuf;
 
@@ -187,6 +188,8 @@ Examples:
     Digest(status::Compare),
     /// Search, export, verify and archive the audit logs
     Audit(audit::Audit),
+    /// Stream proposals, decisions, waiting machines and conditions
+    Watch(watch::Watch),
     /// Report access, unused keys, unusual releases and changes
     #[command(subcommand)]
     Report(report::Command),
@@ -249,6 +252,8 @@ pub fn run(flags: Flags, command: Command, warnings: &mut Vec<Warning>) -> Resul
     if let Command::Complete { words } = &command {
         return manual::complete(flags, words);
     }
+    // Its events contain the warnings, which would otherwise be printed in each round.
+    let flags = Flags { json: flags.json || matches!(command, Command::Watch(_)), ..flags };
     with_context(flags, warnings, |env| run_in(env, command))
 }
 
@@ -334,6 +339,7 @@ fn run_in(env: &mut Env, command: Command) -> Result<Output, AdminError> {
         Command::Status(show) => status::run(env, &show),
         Command::Digest(compare) => status::digest(env, &compare),
         Command::Audit(audit) => audit::run(env, audit),
+        Command::Watch(watch) => watch::run(env, watch),
         Command::Report(command) => report::run(env, command),
         Command::Backup(command) => backup::run(env, command),
         Command::Holder(command) => holder::run(env, command),
@@ -354,7 +360,7 @@ mod tests {
             nouns.join(" "),
             "init inbox approve why who revoke lift restore invite join plan setup person mesh node pending endorse admin tenant apply export root namespace \
              keyring key rename policy launcher role ticket evidence issuer machine fleet agent client approval revocation halt status digest \
-             audit report backup holder console context run version completions complete man"
+             audit watch report backup holder console context run version completions complete man"
         );
     }
 }

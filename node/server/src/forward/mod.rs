@@ -6,8 +6,9 @@
 //! counted, and it gets a notice of them.
 //!
 //! The audit log remains the authoritative record. Events contain the numbers of their records, so that gaps are
-//! visible.
+//! visible. Collectors also get the proposals, decisions and revocations in the node's documents (`changes`).
 
+pub(crate) mod changes;
 mod otlp;
 mod outage;
 pub(crate) mod progress;
@@ -21,18 +22,24 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use keymesh_wire::audit::AuditRecord;
+use keymesh_wire::ids::MeshId;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
+use self::changes::{Batch, Changes, Position};
 use self::outage::Outage;
 use self::progress::Progress;
+pub use self::syslog::send_notices;
 use crate::config::Forward;
 use crate::node::metrics::Metrics;
+use crate::ocsf::Notice;
 
 /// Maximum number of records that are read from the log at once.
 const READ_RECORDS: usize = 1024;
 /// Pause after the newest record, so that a busy node reads many at once.
 const READ_PAUSE: Duration = Duration::from_millis(20);
+/// Interval at which the documents are examined for changes.
+const CHANGES_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for connecting, and for sending one message or request.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the first failure. It doubles with each further one, up to [`MAX_RETRY_DELAY`].
@@ -111,6 +118,9 @@ impl DropCounter {
 pub trait Log: Sync {
     /// Returns at most `most` durable records after a number, with their numbers, oldest first.
     fn read(&self, after: u64, most: usize) -> impl Future<Output = Vec<(u64, AuditRecord)>> + Send;
+
+    /// Returns the mesh, and the changes after a position. Returns `None` while the documents cannot be read.
+    fn changes(&self, after: Position) -> impl Future<Output = Option<(MeshId, Batch)>> + Send;
 }
 
 /// Wakes the forwarding to all collectors, and shows whether it works. Never waits.
@@ -142,6 +152,7 @@ enum ForwardItem {
     Record(u64, AuditRecord),
     /// A notice about missing records.
     Dropped(Dropped),
+    Notice(Notice),
 }
 
 impl ForwardItem {
@@ -149,7 +160,7 @@ impl ForwardItem {
     fn number(&self) -> Option<u64> {
         match self {
             Self::Record(sequence, _) => Some(*sequence),
-            Self::Dropped(_) => None,
+            Self::Dropped(_) | Self::Notice(_) => None,
         }
     }
 }
@@ -208,6 +219,14 @@ impl Destination {
         }
     }
 
+    /// Returns true if the last messages may not have arrived, and will be sent again.
+    fn has_lost(&mut self) -> bool {
+        match self {
+            Self::Syslog(sender) => sender.has_lost(),
+            Self::Otlp(_) => false,
+        }
+    }
+
     async fn send(&mut self, parcels: &[ForwardItem]) -> Result<(), Failure> {
         match self {
             Self::Syslog(sender) => Ok(sender.send(parcels).await?),
@@ -239,6 +258,7 @@ pub struct Forwarding {
     /// The number of the last record that was sent.
     sent: u64,
     progress: Progress,
+    changes: Changes,
     outage: Arc<Outage>,
     losses: Arc<DropCounter>,
     metrics: Arc<Metrics>,
@@ -257,7 +277,8 @@ pub fn begin(to: &Forward, node: &str, metrics: &Arc<Metrics>, dir: &Path, head:
     let forwarding = |(way, losses): (Destination, Arc<DropCounter>)| {
         let (progress, sent) = Progress::open(dir.join(way.file_name()), head);
         let (node, head, outage, metrics) = (node.to_owned(), announced.subscribe(), Arc::default(), metrics.clone());
-        Forwarding { way, node, head, sent, progress, outage, losses, metrics }
+        let changes = Changes::open(dir.join(way.file_name()).with_extension("changes"));
+        Forwarding { way, node, head, sent, progress, changes, outage, losses, metrics }
     };
     let all: Vec<Forwarding> = [syslog, otlp].into_iter().flatten().map(forwarding).collect();
     (Forwarders { head: announced, outages: all.iter().map(|one| one.outage.clone()).collect() }, all)
@@ -266,7 +287,12 @@ pub fn begin(to: &Forward, node: &str, metrics: &Arc<Metrics>, dir: &Path, head:
 impl Forwarding {
     /// Sends records until the node ends.
     pub async fn run(mut self, log: impl Log) {
+        let mut changes_due = tokio::time::Instant::now();
         loop {
+            if changes_due <= tokio::time::Instant::now() {
+                let pause = self.send_changes(&log).await;
+                changes_due = tokio::time::Instant::now() + pause;
+            }
             if *self.head.borrow() > self.sent {
                 self.send_new(&log).await;
             }
@@ -284,8 +310,32 @@ impl Forwarding {
                 }
                 () = self.progress.due(sent) => self.save_progress().await,
                 true = async { self.head.wait_for(|head| *head > sent).await.is_ok() } => {}
+                () = sleep_until(changes_due) => {}
             }
         }
+    }
+
+    /// Sends the next changes, and returns the pause before the following ones.
+    async fn send_changes(&mut self, log: &impl Log) -> Duration {
+        // Only now does a syslog connection show whether the previous ones have arrived.
+        if !self.way.has_lost() {
+            self.changes.save().await;
+        }
+        let Some((mesh, mut batch)) = log.changes(self.changes.position.clone()).await else { return CHANGES_INTERVAL };
+        let pause = if batch.has_more && batch.news.is_empty() { READ_PAUSE } else { CHANGES_INTERVAL };
+        let items = Vec::from_iter(batch.news.drain(..).map(|(event, change)| {
+            let tenant = (change.document != mesh.into()).then(|| change.document.into());
+            ForwardItem::Notice(Notice::of_change(event, change, tenant, crate::clock::wall()))
+        }));
+        let is_first = self.changes.position.is_new();
+        for parcels in items.chunks(self.way.at_once()) {
+            self.deliver(parcels).await;
+        }
+        self.changes.pass(batch);
+        if is_first {
+            self.changes.save().await;
+        }
+        pause
     }
 
     async fn send_new(&mut self, log: &impl Log) {

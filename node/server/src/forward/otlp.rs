@@ -113,6 +113,12 @@ fn export(parcels: &[ForwardItem], node: &str, now: WallTime) -> Value {
     let service = [("service.name", "keymesh"), ("service.version", version), ("service.instance.id", node)];
     let records = parcels.iter().map(|parcel| match parcel {
         ForwardItem::Record(sequence, record) => log_record(*sequence, record, now),
+        ForwardItem::Notice(notice) => {
+            let mut fields = notice.fields();
+            fields["tenant"] = json!(notice.tenant);
+            let attributes = Vec::from_iter(attributes_of(&fields));
+            entry(if notice.is_warning { WARN } else { INFO }, notice.time, now, &notice.message, &json!(attributes))
+        }
         ForwardItem::Dropped(dropped) => {
             let number = |name, value: u64| attribute(name, &json!(value));
             let attributes = json!([
@@ -131,11 +137,8 @@ fn export(parcels: &[ForwardItem], node: &str, now: WallTime) -> Value {
 
 fn log_record(sequence: u64, record: &AuditRecord, now: WallTime) -> Value {
     let mut attributes = vec![attribute("keymesh.sequence", &json!(sequence))];
-    let Ok(Value::Object(fields)) = serde_json::to_value(record) else { return Value::Null };
-    let has_value = |value: &Value| !value.is_null() && *value != json!([]);
-    for (name, value) in fields.iter().filter(|(name, value)| *name != "time" && has_value(value)) {
-        attributes.push(attribute(&format!("keymesh.{name}"), value));
-    }
+    let fields = json!(record);
+    attributes.extend(attributes_of(&fields));
     let severity = if record.outcome == Outcome::Allowed { INFO } else { WARN };
     let text = |name: &str| fields[name].as_str().unwrap_or_default();
     let mut body = format!("{} {}", text("kind"), text("outcome"));
@@ -148,6 +151,13 @@ fn log_record(sequence: u64, record: &AuditRecord, now: WallTime) -> Value {
         entry["traceId"] = json!(trace);
     }
     entry
+}
+
+/// Returns an attribute for each field of an object that has a value, except its time.
+fn attributes_of(fields: &Value) -> impl Iterator<Item = Value> {
+    let fields = fields.as_object().into_iter().flatten();
+    let with_values = fields.filter(|(name, value)| *name != "time" && !value.is_null() && **value != json!([]));
+    with_values.map(|(name, value)| attribute(&format!("keymesh.{name}"), value))
 }
 
 fn entry((number, text): (u8, &str), time: WallTime, now: WallTime, body: &str, attributes: &Value) -> Value {

@@ -23,10 +23,10 @@ use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, lookup_host};
 
 use super::sent::{MESSAGE_LIFETIME, Messages};
-use super::{DropCounter, ForwardItem, MONTHS, within};
+use super::{DropCounter, ForwardItem, MONTHS, TIMEOUT, within};
 use crate::clock;
 use crate::config::Syslog;
-use crate::ocsf;
+use crate::ocsf::{self, Notice};
 
 /// The facility «log audit».
 const FACILITY: u8 = 13;
@@ -61,9 +61,7 @@ impl Sender {
 
     /// Sends what the last connection may have lost, then these items.
     pub(super) async fn send(&mut self, parcels: &[ForwardItem]) -> io::Result<()> {
-        if let Some(end) = self.connection.as_ref().and_then(|connection| connection.ended().now_or_never()) {
-            self.lose(&end);
-        }
+        self.has_lost();
         while let Some(text) = self.messages.next().map(str::to_owned) {
             self.write(&text).await?;
             self.messages.next_was_sent();
@@ -74,6 +72,14 @@ impl Sender {
             self.messages.push(parcel.number(), text);
         }
         Ok(())
+    }
+
+    /// Notices if the connection has ended. Returns true if messages have to be sent again.
+    pub(super) fn has_lost(&mut self) -> bool {
+        if let Some(end) = self.connection.as_ref().and_then(|connection| connection.ended().now_or_never()) {
+            self.lose(&end);
+        }
+        self.messages.next().is_some()
     }
 
     /// Returns the number of the oldest record that has to be sent again.
@@ -132,6 +138,9 @@ impl Sender {
             }
             ForwardItem::Record(_, record) => (WARNING, record.time, "audit"),
             ForwardItem::Dropped(_) => (WARNING, clock::wall(), "dropped"),
+            ForwardItem::Notice(notice) => {
+                (if notice.is_warning { WARNING } else { INFORMATIONAL }, notice.time, notice.log)
+            }
         };
         let (priority, process) = (FACILITY * 8 + severity, std::process::id());
         let head = match &self.to {
@@ -140,17 +149,39 @@ impl Sender {
                 format!("<{priority}>1 {} {} keymesh {process} {kind} - ", rfc3339::format(time), self.node)
             }
         };
-        let text = match parcel {
-            ForwardItem::Record(sequence, record) => {
-                let event = ocsf::event(record, *sequence, &self.node, None);
-                match self.to {
-                    Syslog::Udp(_) => ocsf::shortened(event, MAX_DATAGRAM.saturating_sub(head.len())),
-                    Syslog::Tcp(_) | Syslog::Unix(_) => event.to_string(),
-                }
-            }
-            ForwardItem::Dropped(dropped) => dropped.describe(&self.node),
+        let event = match parcel {
+            ForwardItem::Record(sequence, record) => ocsf::event(record, *sequence, &self.node, None),
+            ForwardItem::Notice(notice) => notice.event(&self.node),
+            ForwardItem::Dropped(dropped) => return head + &dropped.describe(&self.node),
+        };
+        let text = match self.to {
+            Syslog::Udp(_) => ocsf::shortened(event, MAX_DATAGRAM.saturating_sub(head.len())),
+            Syslog::Tcp(_) | Syslog::Unix(_) => event.to_string(),
         };
         head + &text
+    }
+}
+
+/// Sends notices on a connection of their own, for `keymesh watch`.
+///
+/// # Errors
+/// If there is any sign that the server has not read all of them.
+pub async fn send_notices(to: &Syslog, notices: Vec<Notice>) -> io::Result<()> {
+    let losses = Arc::new(DropCounter { dropped: Default::default(), metrics: Arc::default() });
+    let mut sender = Sender::new(to.clone(), "watch".to_owned(), losses);
+    for notice in notices {
+        sender.write(&sender.message(&ForwardItem::Notice(notice))).await?;
+    }
+    let wait = match &mut sender.connection {
+        // A server closes its side after reading everything. Its system resets the connection if anything was unread.
+        Some(Connection::Tcp(stream)) => stream.shutdown().await.map(|()| TIMEOUT)?,
+        Some(Connection::Udp(..)) => NETWORK_DELAY,
+        Some(Connection::Unix(_)) | None => return Ok(()),
+    };
+    let Some(connection) = &sender.connection else { return Ok(()) };
+    match tokio::time::timeout(wait, connection.ended()).await {
+        Ok(end) if end.kind() != io::ErrorKind::UnexpectedEof => Err(end),
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 

@@ -26,6 +26,10 @@ impl Log for Records {
     async fn read(&self, after: u64, most: usize) -> Vec<(u64, AuditRecord)> {
         self.lock().expect("no panic").iter().filter(|(sequence, _)| *sequence > after).take(most).cloned().collect()
     }
+
+    async fn changes(&self, _: Position) -> Option<(MeshId, Batch)> {
+        None
+    }
 }
 
 /// A node with one collector.

@@ -23,13 +23,14 @@ use keymesh_wire::backup::segment::Entry;
 use keymesh_wire::body::Scope;
 use keymesh_wire::codec;
 use keymesh_wire::error::WireError;
-use keymesh_wire::ids::{NodeId, TenantId};
-use tokio::sync::Semaphore;
+use keymesh_wire::ids::{MeshId, NodeId, TenantId};
+use tokio::sync::{Semaphore, oneshot};
 
-use super::{Node, unavailable};
+use super::{CORE_REPLY_TIMEOUT, Command, Node, unavailable};
 use crate::backup;
 use crate::disk::audit_log::index::{Index, IndexQuery, SearchKeys};
 use crate::forward;
+use crate::forward::changes::{Batch, Position};
 
 /// Maximum number of audit records in a response. Clients request the next ones with `after`.
 const PAGE: usize = 10_000;
@@ -128,6 +129,13 @@ impl forward::Log for Arc<Node> {
             Some((sequence, codec::decode(&record?.copy.record, AuditRecord::LIMIT).ok()?))
         };
         records.into_iter().filter_map(decoded).collect()
+    }
+
+    async fn changes(&self, after: Position) -> Option<(MeshId, Batch)> {
+        let (to, batch) = oneshot::channel();
+        self.send_query(Command::Changes(after, to)).await.ok()?;
+        // Records have to be forwarded even if the core hangs.
+        Some((self.mesh, tokio::time::timeout(CORE_REPLY_TIMEOUT, batch).await.ok()?.ok()?))
     }
 }
 

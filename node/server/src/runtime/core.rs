@@ -241,6 +241,7 @@ impl Core {
             Command::Statements(document, to) => drop(to.send(self.replica.statements(&document))),
             Command::Departed(to) => drop(to.send(self.departed_nodes())),
             Command::Query(document, query) => query.answer(&self.replica, &document),
+            Command::Changes(after, to) => drop(to.send(after.next(self.replica.held()))),
             Command::Blob(document, hash, to) => {
                 drop(to.send(self.replica.blob(&document, &hash).map(|bytes| bytes.to_vec())));
             }

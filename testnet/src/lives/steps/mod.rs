@@ -37,6 +37,7 @@ mod snapshots;
 mod tenant_file;
 mod thefts;
 pub mod time;
+mod watching;
 
 use super::fault::Fault;
 use super::life::Life;
@@ -83,6 +84,7 @@ static TOPICS: &[&[Step]] = &[
     proposals::STEPS,
     retirement::STEPS,
     thefts::STEPS,
+    watching::STEPS,
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Step> {

@@ -1,14 +1,17 @@
-//! Verified, counted and forwarded audit records, the right to create tenants, and nodes with host names.
+//! Verified, counted and forwarded audit records, forwarded and watched changes, the right to create tenants, and nodes with host names.
 
 use std::fs;
 use std::io::Read as _;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
+use keymesh_clouds::key_server::KeyServer;
 use keymesh_testnet::binaries::Binaries;
 use keymesh_testnet::ready_mesh::ReadyMesh;
 use keymesh_testnet::testnet::{RESPONSE_TIME, TIMEOUT};
 use keymesh_testnet::tool::Tool;
 use keymesh_testnet::{ports, wait};
+
+const RELEASE: &str = r#""operation":"release""#;
 
 #[test]
 fn nodes_and_commands_report_only_what_they_have_verified() {
@@ -18,7 +21,8 @@ fn nodes_and_commands_report_only_what_they_have_verified() {
     a_missing_log_is_not_reported_as_verified(&mesh);
     let collector = TcpListener::bind(ports::address(Ipv4Addr::LOCALHOST).expect("a port")).expect("a listener");
     configure(&mut mesh, &collector);
-    records_reach_a_collector_that_restarts(&mesh, collector);
+    let stream = records_reach_a_collector_that_restarts(&mesh, collector);
+    changes_reach_the_collector_and_the_watcher(&mesh, stream);
     only_operators_create_tenants(&mesh);
     nodes_are_found_by_name(&mesh);
 }
@@ -159,22 +163,23 @@ fn release(mesh: &ReadyMesh) {
     assert!(got.succeeded(), "{}", got.stderr);
 }
 
-/// Reads records until this many releases have arrived.
-fn until_releases(stream: &mut TcpStream, releases: usize) {
+/// Reads messages until they contain a text this many times, and returns all.
+fn until(stream: &mut TcpStream, wanted: &str, times: usize) -> String {
     stream.set_read_timeout(Some(TIMEOUT)).expect("a limit");
     let (mut text, mut bytes) = (String::new(), [0; 8192]);
-    while text.matches("\"operation\":\"release\"").count() < releases {
+    while text.matches(wanted).count() < times {
         let read = stream.read(&mut bytes).expect("records");
         assert!(read > 0, "the node closed the connection");
         text.push_str(&String::from_utf8_lossy(&bytes[..read]));
     }
+    text
 }
 
-fn records_reach_a_collector_that_restarts(mesh: &ReadyMesh, collector: TcpListener) {
+fn records_reach_a_collector_that_restarts(mesh: &ReadyMesh, collector: TcpListener) -> TcpStream {
     let address = collector.local_addr().expect("an address");
     let (mut stream, _) = collector.accept().expect("the node connects");
     release(mesh);
-    until_releases(&mut stream, 1);
+    until(&mut stream, RELEASE, 1);
     drop((stream, collector));
     release(mesh);
     release(mesh);
@@ -183,7 +188,59 @@ fn records_reach_a_collector_that_restarts(mesh: &ReadyMesh, collector: TcpListe
     let accepted = wait::until("a connection", TIMEOUT, || Ok(collector.accept().map_err(|error| error.to_string())));
     let (mut stream, _) = accepted.expect("the node reconnects");
     stream.set_nonblocking(false).expect("set");
-    until_releases(&mut stream, 2);
+    until(&mut stream, RELEASE, 2);
+    stream
+}
+
+/// Runs the script of the packaged service as the auditor, with a webhook that is down at first.
+fn changes_reach_the_collector_and_the_watcher(mesh: &ReadyMesh, mut collector: TcpStream) {
+    let (net, chat) = (&mesh.net, KeyServer::start(""));
+    let [given, state, runtime] = ["given", "state", "runtime"].map(|name| net.dir.join(name));
+    [&given, &state, &runtime].into_iter().for_each(|dir| fs::create_dir(dir).expect("a directory"));
+    fs::copy(net.key_of("ivo"), given.join("auditor.key")).expect("a copy");
+    let (id, door) = (net.mesh.expect("a mesh").to_string(), net.nodes[1].door().to_string());
+    let context = command_line(mesh, &given.join("context.toml").display().to_string());
+    context.json(["context", "set", "--mesh", &id, "--door", &door]).expect("a context");
+    fs::write(given.join("webhook"), format!("{}/secret-token\n", chat.url())).expect("written");
+    fs::write(state.join("authority.pem"), chat.authority.pem()).expect("written");
+    let directories = [("CREDENTIALS_DIRECTORY", given), ("STATE_DIRECTORY", state), ("RUNTIME_DIRECTORY", runtime)];
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../node/package/start-watch");
+    let service = Tool::new("/bin/sh".as_ref(), &net.dir.join("commands.log"))
+        .looking_in(net.binaries.keymesh.parent().expect("a directory"))
+        .settings(&directories.map(|(name, dir)| (name, dir.display().to_string())))
+        .with([script, "--once", "--webhook-ca=authority.pem", RESPONSE_TIME, "--tenant", &mesh.tenant.id]);
+    let watch = |status| {
+        let answer = service.run([""; 0]).expect("runs");
+        let events = String::from_utf8_lossy(&answer.stdout).into_owned();
+        assert!(answer.status == Some(status) && !answer.stderr.contains("secret-token"), "{events}{}", answer.stderr);
+        events
+    };
+    chat.respond(503, "secret-token");
+    assert!(watch(1).contains(r#""event":"start""#));
+
+    let (admin, policy) = (net.cli_as("admin").with(["--tenant", &mesh.tenant.id]), net.dir.join("new.cedar"));
+    fs::write(&policy, "forbid (principal, action, resource);").expect("written");
+    admin.json(["namespace", "create", "private"]).expect("a namespace");
+    admin.json(["policy", "set", "private", "--file", &policy.display().to_string()]).expect("a policy");
+    let guest = net.new_person("guest").expect("a person");
+    admin.json(["admin", "add", &format!("guest={guest}")]).expect("an admin");
+    let proposed = admin.json(["admin", "remove", "guest"]).expect("proposed");
+    let mut forwarded = until(&mut collector, "proposal: remove-admin", 1);
+    assert!(watch(1).lines().any(|line| line.contains(r#""event":"proposal""#) && line.contains("remove admin guest")));
+    net.endorse_all(&proposed, &["guest"]).expect("of two admins, both have to agree");
+    forwarded += &until(&mut collector, "revocation: remove-admin", 1);
+    assert!(forwarded.contains("decision: set-policy"), "{forwarded}");
+    assert!(!forwarded.contains("private") && !forwarded.contains("guest"), "operators get no names: {forwarded}");
+
+    chat.respond(200, "ok");
+    let refused = chat.bodies().len();
+    assert!(!watch(0).contains("set the policy"), "it is printed once");
+    let posted = chat.bodies()[refused..].concat();
+    for missed in
+        ["now watches", "set the policy of private", "proposes: remove admin guest", "decided: remove admin guest"]
+    {
+        assert_eq!(posted.matches(missed).count(), 1, "{missed} in {posted}");
+    }
 }
 
 fn only_operators_create_tenants(mesh: &ReadyMesh) {
