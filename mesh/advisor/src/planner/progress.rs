@@ -117,8 +117,8 @@ impl Stage {
 
 #[cfg(test)]
 mod tests {
-    use keymesh_documents::DocumentBuilder;
-    use keymesh_wire::body::Body;
+    use keymesh_documents::{DocumentBuilder, NODES, who};
+    use keymesh_wire::body::{Body, CommitteeSpec};
 
     use super::*;
     use crate::test_tenant::folded;
@@ -134,11 +134,13 @@ mod tests {
         let mut tenant = DocumentBuilder::tenant(&["ann", "bob", "cleo"], 2);
         assert_eq!(next(&tenant, None), Some(SetUpStep::open(Milestone::Root)));
         assert_eq!(next(&tenant, Some("aws")), Some(SetUpStep::open(Milestone::Provider)));
-        let proposal = tenant.sign("ann", &Body::AcceptProvider("aws".to_owned()));
+        let committee =
+            CommitteeSpec { members: NODES.iter().map(|node| who(node)).collect(), threshold: 3, faults: 1 };
+        let proposal = tenant.sign("ann", &Body::ProposeRoot(vec![committee].into()));
         let stage = Stage::AwaitsAdmins { missing: 1, from: vec!["bob".to_owned(), "cleo".to_owned()] };
-        assert_eq!(next(&tenant, Some("aws")), Some(SetUpStep { milestone: Milestone::Provider, stage }));
-        tenant.sign("cleo", &Body::Endorse(proposal));
-        assert_eq!(next(&tenant, Some("aws")), Some(SetUpStep::open(Milestone::Root)));
+        assert_eq!(next(&tenant, None), Some(SetUpStep { milestone: Milestone::Root, stage }));
+        tenant.endorse("cleo", proposal);
+        assert_eq!(next(&tenant, None), Some(SetUpStep { milestone: Milestone::Root, stage: Stage::AwaitsNodes }));
     }
 
     #[test]
