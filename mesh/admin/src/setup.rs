@@ -28,6 +28,11 @@ pub fn next(env: &mut Env, plan: &Plan, file: Option<&Path>) -> Result<Option<Se
     let id = match env.context.tenants.get(name) {
         Some(id) => *id,
         None => {
+            if let Some(other) = env.context.tenants.keys().next() {
+                let what = format!("this mesh is set up for the tenant {other}, but the plan is for {name}");
+                return Err(AdminError::usage(what)
+                    .hint("for another mesh, use a new directory, and name a new context with --context FILE"));
+            }
             let step = SetUpStep::before_tenant(plan, env.mesh_document()?.mesh());
             let Some(id) = unsaved_tenant(env, name, step.milestone)? else { return Ok(Some(step)) };
             env.context.tenants.insert(name.clone(), id);

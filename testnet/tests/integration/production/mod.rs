@@ -67,6 +67,8 @@ keymesh tenant post-quantum --json | grep '"protects": *"all"'
 # A later repetition does not apply an outdated file, and works only where it began.
 echo '[keyrings."default/late"]' >> keymesh-plan/tenant.toml
 keymesh setup keymesh-plan --json | grep '"done": \[\]'
+mkdir staging; sed 's/^name = .*/name = "staging"/' keymesh-plan/answers.toml > staging/answers.toml
+fails_with 'the plan is for staging' keymesh setup staging
 (mkdir elsewhere; cd elsewhere; fails_with 'in the directory where it began' keymesh setup ../keymesh-plan)
 
 fails_with 'wrote to .*bucket-2' keymesh backup merge $BUCKETS/bucket-1 --holder $SITE/stick/spare.holder-key --offline --out merged.backup
