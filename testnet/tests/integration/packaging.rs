@@ -151,7 +151,7 @@ fn service_calls(folder: &str, count: &str) -> String {
 fn upgrades_of_rpm_packages_enable_no_service() {
     for (folder, restart) in [
         ("agent/boot", "try-restart keymesh-agent.service"),
-        ("node/package", "start --no-block keymesh-restart.service"),
+        ("node/package", "start --no-block keymesh-restart.service\ntry-restart --no-block keymesh-watch.service"),
         ("node/gateway/package", "try-restart keymesh-gateway.service"),
     ] {
         let (installed, upgraded) = (service_calls(folder, "1"), service_calls(folder, "2"));

@@ -137,7 +137,7 @@ fn an_approver_cannot_remove_a_custodian_that_has_become_necessary() {
 
     // No guard delays the removal of a stolen node, and the operator who is no admin gets no right in the tenant.
     let alone = fixture.run_among(&[0, 1], &founder, 0, "revoke n2");
-    assert_eq!((&alone["is_removed"], &alone["awaited"]), (&json!(false), &json!(["admin", "bob"])), "{alone}");
+    assert_eq!((&alone["is_removed"], &alone["awaited"]), (&json!(false), &json!(["admin", "bob", "cem"])), "{alone}");
     let revoked = fixture.run_among(&[0], &admin, 0, "revoke n2");
     let places = revoked["places"].as_array().expect("a list");
     assert_eq!(Vec::from_iter(places.iter().map(|place| &place["changes"][0]["state"])), ["effective"; 2], "{revoked}");
