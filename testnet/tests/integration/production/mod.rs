@@ -283,6 +283,12 @@ fn start_nodes(site: &Site, command: &str) {
     let protect = "keymesh node protect --config /var/lib/keymesh/node/node.toml --current-passphrase-fd 0 --with tpm";
     site.run("ann", &format!("ssh aws-1 '{protect}' < aws-1.recovery"));
     assert!(site.run("ann", &format!("{ansible} {command} --limit aws-1")).contains("changed=0"));
+    // A node that kept an earlier card would write backups that the new key cannot open.
+    let card = site.read("ann/spare.holder");
+    write(&site.path("ann/spare.holder"), "another card");
+    let refused = site.run("ann", &format!("sh -c '! {ansible} {command} --limit aws-1'"));
+    assert!(refused.contains("the node uses another spare.holder;"), "{refused}");
+    write(&site.path("ann/spare.holder"), &card);
 }
 
 /// Approves what `keymesh join` lists until it ends. Returns the screen, and the words that Bob had to type.

@@ -74,6 +74,18 @@
           register: join
           changed_when: "'joined' not in found.stdout_lines"
 
+        - name: Check that an existing node has these cards and credentials
+          when: not join.changed
+          ansible.builtin.shell: |
+            cd {{ staging }}
+            for file in {{ (keymesh_backup_to + keymesh_credentials) | map('quote') | join(' ') }}; do
+              copy=/var/lib/keymesh/node/$file
+              [ -e "$copy" ] && [ "$(sha256sum < "$file")" != "$(sha256sum < "$copy")" ] || continue
+              echo "the node uses another $file; if yours is right, write it to $copy, and restart the service keymesh" >&2
+              exit 1
+            done
+          changed_when: false
+
         - name: Show what the set-up found
           when: join.changed
           ansible.builtin.debug: { var: join.stderr_lines }
